@@ -86,11 +86,13 @@ fn unchanged(smaps: &str, inside: usize) -> Vec<(usize, usize)> {
 }
 
 /// Returns how many freed bytes the allocator holds, including pages that were already returned to the kernel.
+///
+/// The number wraps at 4 GiB, which is good enough to notice a change: `mallinfo2` would need glibc 2.33.
 #[must_use]
 pub fn freed() -> usize {
     #[cfg(target_env = "gnu")]
-    // SAFETY: mallinfo2 takes the allocator's own locks, and only returns numbers.
-    return unsafe { libc::mallinfo2() }.fordblks;
+    // SAFETY: mallinfo takes the allocator's own locks, and only returns numbers.
+    return unsafe { libc::mallinfo() }.fordblks.cast_unsigned() as usize;
     #[cfg(not(target_env = "gnu"))]
     return 0;
 }
