@@ -77,7 +77,7 @@ impl SshHost {
             .map_err(|err| io::Error::new(err.kind(), format!("cannot run ssh: {err}")))?;
         let (input, output) = (child.stdin.take(), child.stdout.take());
         let missing = || io::Error::other("ssh has no input or output");
-        Ok(SshStream { input: input.ok_or_else(missing)?, output: output.ok_or_else(missing)?, _child: child })
+        Ok(SshStream { input: Some(input.ok_or_else(missing)?), output: output.ok_or_else(missing)?, _child: child })
     }
 
     fn arguments(&self) -> Vec<String> {
@@ -127,7 +127,8 @@ impl fmt::Display for SshHost {
 /// A connection through an `ssh` process, which ends when this is dropped.
 #[derive(Debug)]
 pub struct SshStream {
-    input: ChildStdin,
+    /// `None` once it is shut down.
+    input: Option<ChildStdin>,
     output: ChildStdout,
     _child: Child,
 }
@@ -140,15 +141,20 @@ impl AsyncRead for SshStream {
 
 impl AsyncWrite for SshStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.input).poll_write(cx, bytes)
+        match &mut self.input {
+            Some(input) => Pin::new(input).poll_write(cx, bytes),
+            None => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
+        }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.input).poll_flush(cx)
+        self.input.as_mut().map_or(Poll::Ready(Ok(())), |input| Pin::new(input).poll_flush(cx))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.input).poll_shutdown(cx)
+    fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // Shutting a pipe down does nothing: only closing it lets the container see the end of its input.
+        self.input = None;
+        Poll::Ready(Ok(()))
     }
 }
 
