@@ -140,7 +140,10 @@ impl Machine {
     }
 
     pub(super) fn engines(&self) -> Vec<Finding> {
-        let there = ENGINES.into_iter().filter(|(_, socket)| self.root.join(socket).exists());
+        // People link Docker's socket to Hoist's for programs that know no other path.
+        let is_other =
+            |socket: &str| fs_err::canonicalize(self.root.join(socket)).is_ok_and(|path| !path.ends_with("hoist.sock"));
+        let there = ENGINES.into_iter().filter(|(_, socket)| is_other(socket));
         let told = |name: &str| {
             format!("{name} is also running; it has its own images, and cannot use the same ports as Hoist")
         };
@@ -166,14 +169,16 @@ mod tests {
 
     #[test]
     fn a_good_machine_has_no_problems() {
-        let (_dir, good) = machine(
+        let (dir, good) = machine(
             "6.1.0",
             &[
                 ("proc/filesystems", "nodev\tsysfs\nnodev\toverlay\n"),
                 ("sys/fs/cgroup/cgroup.controllers", "cpuset cpu io memory hugetlb pids\n"),
                 ("proc/sys/net/ipv4/ip_forward", "1\n"),
+                ("run/hoist/hoist.sock", ""),
             ],
         );
+        std::os::unix::fs::symlink("hoist/hoist.sock", dir.path().join("run/docker.sock")).unwrap();
         let mut all = vec![good.kernel(), good.cgroups(), good.forwarding(true)];
         all.extend(good.gpus());
         all.extend(good.engines());
