@@ -6,7 +6,7 @@ mod support;
 
 use std::time::{Duration, Instant};
 
-use hoist_network::{AttachRequest, Networks};
+use hoist_network::{AttachRequest, IpamPool, NetworkSpec, Networks, Overlay};
 use support::{Inside, machine, on, port, run};
 
 /// Returns whether a condition becomes true within a few seconds.
@@ -38,7 +38,7 @@ fn iptables_lets_containers_pass_whoever_started_first() {
         run("iptables", "-P FORWARD DROP");
         run("iptables", "-A FORWARD -j DOCKER-USER");
         let networks = machine.networks().await;
-        let spec = hoist_network::NetworkSpec { name: "other".into(), ..Default::default() };
+        let spec = NetworkSpec { name: "other".into(), ..Default::default() };
         networks.create(spec).await.unwrap();
         let a = web(&networks, "a", "bridge", "8080:80").await;
         let b = web(&networks, "b", "other", "8081:80").await;
@@ -81,6 +81,24 @@ fn forwarding_is_switched_on_again() {
         web(&networks, "a", "bridge", "8080:80").await;
         run("sysctl", "-w net.ipv4.ip_forward=0");
         assert!(soon(|| outside.reaches("198.51.100.1:8080")));
+    });
+}
+
+#[test]
+fn routing_rules_of_the_mesh_outlast_network_managers() {
+    machine(async |machine| {
+        let _outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let networks = machine.networks().await;
+        let mut spec = NetworkSpec { name: "ingress".into(), driver: "overlay".into(), ..NetworkSpec::default() };
+        let gateway = Some("10.255.0.2".parse().unwrap());
+        spec.ipam.pools = vec![IpamPool { subnet: Some("10.255.0.0/16".into()), gateway, ..IpamPool::default() }];
+        let overlay = Overlay { vni: 4096, port: 4791, local: "198.51.100.1".parse().unwrap(), mesh: true };
+        networks.create_overlay(spec, overlay).await.unwrap();
+        // systemd-networkd leaves the kernel's rules alone.
+        let is_there = || run("ip", "-details rule").contains("to 10.255.0.0/16 lookup main proto kernel");
+        assert!(is_there(), "{}", run("ip", "-details rule"));
+        run("ip", "rule delete priority 32600");
+        assert!(soon(is_there));
     });
 }
 
