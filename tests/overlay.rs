@@ -515,3 +515,37 @@ fn no_call_fails_while_a_service_is_replaced_and_its_leader_dies() {
     }
     assert!(done, "{}", state());
 }
+
+#[test]
+fn no_call_fails_while_a_daemon_starts() {
+    let mut cluster = two();
+    let worker = format!("node.id=={}", cluster.node_id(1));
+    let create = |name: &str, more: &[&str], script: &str| {
+        let common = ["service", "create", "--name", name, "--network", "net", "--constraint", &worker];
+        let rest = ["--stop-grace-period", "0s", "busybox", "sh", "-c", script];
+        cluster.hosts[0].hoist(&[&common[..], more, &rest[..]].concat()).ok();
+    };
+    cluster.hosts[0].hoist(&["network", "create", "-d", "overlay", "net"]).ok();
+    create("web", &["-p", "8080:80"], "mkdir /www && echo hello >/www/index.html && exec httpd -f -p 80 -h /www");
+    // The client calls the virtual address, so that names play no part.
+    let script = r#"until to=$(wget -O /dev/null web 2>&1 | sed -n 's/.*(\(.*\))$/\1/p'); wget -qO- "$to"; do :; done 2>/dev/null
+        while :; do wget -qO /dev/null "$to"; done"#;
+    create("client", &[], script);
+    let client = container(&cluster, 1, "client");
+    assert!(until(|| cluster.hosts[1].hoist(&["logs", &client]).stdout == "hello\n"));
+    let answers = |at: usize| cluster.hosts[at].other("curl", &["-sm2", "127.0.0.1:8080"]).stdout == "hello\n";
+    assert!(until(|| answers(0) && answers(1)));
+    let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let callers = [0, 1].map(|at| caller(&cluster.hosts[at], "127.0.0.1:8080", stop.clone()));
+    for at in [1, 0] {
+        cluster.hosts[at].kill_daemon();
+        cluster.hosts[at].start_daemon();
+        cluster.wait_for(0, 2, 1);
+    }
+    stop.store(true, std::sync::atomic::Ordering::Relaxed);
+    for caller in callers {
+        let (calls, failed) = caller.join().unwrap();
+        assert!(calls > 0 && failed.is_empty(), "{} of {calls} calls failed: {:?}", failed.len(), failed.first());
+    }
+    assert_eq!(cluster.hosts[1].hoist(&["logs", &client]).stderr, "");
+}

@@ -140,8 +140,11 @@ fn a_port_leads_to_tasks_of_every_machine_who_see_their_caller() {
         drop(networks);
         assert_eq!(answers(), "203.0.113.9 near", "without a daemon");
         let networks = machine.networks().await;
-        networks.replace_services("ingress", vec![web()]).await.unwrap();
+        assert_eq!(answers(), "203.0.113.9 near", "before the cluster has told the next daemon");
+        assert!(std::net::TcpListener::bind("0.0.0.0:8080").is_err());
         networks.replace_peers("ingress", [all, vec![task("near", None, "10.255.0.10")]].concat()).await.unwrap();
+        assert_eq!(answers(), "203.0.113.9 near", "before it knows the services");
+        networks.replace_services("ingress", vec![web()]).await.unwrap();
         assert_eq!(answers(), "203.0.113.9 near");
 
         networks.change_services("ingress", Vec::new(), vec![WEB.into()]).await.unwrap();
@@ -155,6 +158,39 @@ fn a_port_leads_to_tasks_of_every_machine_who_see_their_caller() {
         other.end();
         assert_eq!(machine.traces(), before, "nothing is left");
         assert_eq!(run("ip", "rule"), rules_before);
+    });
+}
+
+#[test]
+fn what_the_cluster_has_removed_meanwhile_is_closed_once_the_next_daemon_is_told() {
+    machine(async |machine| {
+        let _wire = Inside::neighbour(&format!("{NEAR}/24"), &format!("{FAR}/24"));
+        let networks = machine.networks().await;
+        networks.create_overlay(spec(NEAR_ON_MESH), overlay(NEAR)).await.unwrap();
+        let near = Inside::new(&networks.attach("c-near", on_mesh("10.255.0.10", -1)).await.unwrap().sandbox.path);
+        near.serve_text("0.0.0.0:80", "task");
+        let (rules, table) = (run("ip", "rule"), nft());
+        let peers = vec![a_machine(FAR, FAR_ON_MESH), task("near", None, "10.255.0.10")];
+        networks.change_peers("ingress", peers, Vec::new()).await.unwrap();
+        networks.change_services("ingress", vec![web()], Vec::new()).await.unwrap();
+        assert!(nft().contains(FAR) && !table.contains(FAR));
+        drop(networks);
+        let networks = machine.networks().await;
+        assert_eq!(support::ask("127.0.0.1:8080").unwrap(), "task");
+        assert!(nft().contains(FAR), "calls that the other machine passes on find their way back");
+
+        networks.replace_peers("ingress", Vec::new()).await.unwrap();
+        networks.replace_services("ingress", Vec::new()).await.unwrap();
+        let is_closed = || {
+            assert_eq!(support::ask("127.0.0.1:8080").unwrap_err(), "connection refused");
+            assert!(std::net::TcpListener::bind("0.0.0.0:8080").is_ok() && !nft().contains(FAR), "{}", nft());
+            assert_eq!(run("ip", "rule"), rules);
+        };
+        is_closed();
+        drop(networks);
+        let networks = machine.networks().await;
+        is_closed();
+        networks.release("c-near").await.unwrap();
     });
 }
 

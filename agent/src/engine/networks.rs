@@ -36,6 +36,16 @@ impl OnEngine {
             let known = self.inner.records.known();
             known.assigned.networks.values().filter(|network| network.spans_nodes()).cloned().collect()
         };
+        // The mesh has the ports of the last daemon. If its records are lost, nothing would ever close them.
+        let networks = self.inner.engine.networks();
+        for there in networks.list().await {
+            let name = &there.spec.name;
+            if there.overlay.is_some_and(|overlay| overlay.mesh)
+                && !spanning.iter().any(|known| known.spec.name == *name)
+            {
+                note(name, networks.replace_services(name, Vec::new()).await);
+            }
+        }
         for network in spanning {
             self.fill_network(&network).await;
         }
@@ -108,9 +118,10 @@ async fn fill(
     name: &str,
     (members, services): (Vec<NetworkMember>, Vec<VirtualService>),
 ) {
-    note(name, networks.replace_services(name, services).await);
+    // Members first: a service without them refuses connections, and those of an earlier daemon are in use.
     let peers = members.into_iter().map(|member| peer(member, own)).collect();
     note(name, networks.replace_peers(name, peers).await);
+    note(name, networks.replace_services(name, services).await);
 }
 
 fn note(network: &str, told: Result<(), hoist_network::Error>) {

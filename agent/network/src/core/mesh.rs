@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use hoist_proto::spec::{PortSpec, Protocol, PublishedPort};
 use nix::errno::Errno;
 
+use super::mesh_file::MeshFiles;
 use super::{Core, Kind, refused, refused_batch, sysctl};
 use crate::error::Error;
 use crate::firewall::{Machine, MeshForward, mark};
@@ -77,6 +78,40 @@ fn hold(ports: &mut Ports, forward: &MeshForward) -> Result<Vec<PublishedPort>, 
 }
 
 impl Core {
+    fn mesh_files(&self) -> MeshFiles {
+        MeshFiles::of(&self.options.run_root)
+    }
+
+    /// Takes over the ports and machines of the last daemon, until the cluster reports them again.
+    pub(super) fn restore_mesh(&mut self) {
+        let files = self.mesh_files();
+        if self.mesh_bridges().is_empty() {
+            return files.clear();
+        }
+        let (forwards, machines) = files.load();
+        self.mesh.machines = machines;
+        for forward in forwards {
+            let key = (forward.protocol, forward.port);
+            // If another program has taken the port meanwhile, the next change reports that.
+            if let Ok(ports) = hold(&mut self.ports, &forward) {
+                self.mesh.held.insert(key, ports);
+            }
+            self.mesh.forwards.insert(key, forward);
+        }
+    }
+
+    /// Closes the ports that are not in `wanted`: their services were removed while no daemon ran.
+    pub(super) fn keep_mesh_ports(&mut self, wanted: &HashSet<(Protocol, u16)>) -> Result<(), Error> {
+        let gone: Vec<_> = self.mesh.forwards.keys().filter(|key| !wanted.contains(key)).copied().collect();
+        if gone.is_empty() { Ok(()) } else { self.change_mesh_ports(Vec::new(), &gone) }
+    }
+
+    /// Removes the machines that are not in `wanted`: they left the cluster while no daemon ran.
+    pub(super) fn keep_machines(&mut self, network: &Network, wanted: &[Machine]) -> Result<(), Error> {
+        let gone: Vec<_> = self.mesh.machines.iter().filter(|machine| !wanted.contains(machine)).copied().collect();
+        self.change_machines(network, &[], &gone)
+    }
+
     /// Prepares a bridge for packets that only pass through, to tasks on other machines and back.
     pub(super) fn open_mesh(&mut self, network: &Network, bridge: &str) -> Result<(), Error> {
         // Callers' addresses belong to another link than the mesh's bridge, which is not a sign of spoofing here.
@@ -105,6 +140,7 @@ impl Core {
         let forgotten = self.change_firewall(|f| f.set_mesh_machines(&machines, false));
         result = result.and(forgotten.map_err(refused("remove the firewall rules of the routing mesh")));
         self.mesh.machines.clear();
+        self.mesh_files().clear();
         for rule in rules {
             result = result.and(self.delete_rule(&rule));
         }
@@ -199,6 +235,9 @@ impl Core {
                 self.mesh.machines.push(*machine);
             }
         }
+        if !come.is_empty() || !gone.is_empty() {
+            self.mesh_files().save_machines(&self.mesh.machines);
+        }
         let told = self
             .change_firewall(|f| f.set_mesh_machines(gone, false))
             .and_then(|()| self.change_firewall(|f| f.set_mesh_machines(come, true)))
@@ -224,6 +263,7 @@ impl Core {
     pub(super) fn change_mesh_ports(&mut self, set: Vec<MeshForward>, gone: &[(Protocol, u16)]) -> Result<(), Error> {
         for key in gone {
             if let Some(mut forward) = self.mesh.forwards.remove(key) {
+                self.mesh_files().remove_port(key.0, key.1);
                 forward.backends.clear();
                 self.change_firewall(|f| f.set_mesh_ports(std::slice::from_ref(&forward)))
                     .map_err(refused(format!("close port {}/{} of the cluster", key.1, key.0)))?;
@@ -252,6 +292,7 @@ impl Core {
                     }
                 }
             }
+            self.mesh_files().save_port(&forward);
             let set = self.change_firewall(|f| f.set_mesh_ports(std::slice::from_ref(&forward)));
             result = result.and(set.map_err(refused(format!("publish port {}/{} of the cluster", key.1, key.0))));
             if forward.protocol == Protocol::Udp

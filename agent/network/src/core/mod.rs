@@ -11,6 +11,7 @@ mod direct;
 mod endpoint;
 mod host;
 mod mesh;
+mod mesh_file;
 mod network;
 mod overlay;
 mod publish;

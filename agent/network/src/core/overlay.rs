@@ -337,8 +337,13 @@ impl Core {
         let tunnel = tunnel(self.networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
         let ids: HashSet<&str> = all.iter().map(|peer| peer.id.as_str()).collect();
         let gone: Vec<String> = tunnel.peers.keys().filter(|id| !ids.contains(id.as_str())).cloned().collect();
+        let is_mesh = network.overlay.is_some_and(|overlay| overlay.mesh);
+        if is_mesh {
+            // Before the new ones are added, as one of them may have the address of a machine that has left.
+            self.keep_machines(&network, &all.iter().filter_map(machine).collect::<Vec<_>>())?;
+        }
         self.change_peers(&network.id, all, &gone)?;
-        if network.overlay.is_some_and(|overlay| overlay.mesh) {
+        if is_mesh {
             self.sweep_machines()?;
         }
         self.told_encrypted(&network)?;
@@ -388,7 +393,10 @@ impl Core {
         let ids: HashSet<&str> = all.iter().map(|service| service.service.as_str()).collect();
         let gone: Vec<String> =
             tunnel.services.keys().filter(|id| !ids.contains(id.as_str())).map(ToString::to_string).collect();
-        self.change_services(&network.id, all, &gone)
+        let ports = all.iter().flat_map(|service| &service.ports).map(|port| (port.protocol, port.published)).collect();
+        let changed = self.change_services(&network.id, all, &gone);
+        let is_mesh = network.overlay.is_some_and(|overlay| overlay.mesh);
+        changed.and(if is_mesh { self.keep_mesh_ports(&ports) } else { Ok(()) })
     }
 
     /// Removes the kernel's entries that an earlier daemon has made and that are no longer reported.

@@ -49,6 +49,7 @@ impl Core {
             self.networks.insert(network.id.clone(), net);
         }
         self.drop_unused_secure()?;
+        self.restore_mesh();
         // The predefined networks need the table when they are created. The ports of running containers stay in it:
         // to restore a thousand of them takes seconds.
         let records = self.store.load_records()?;

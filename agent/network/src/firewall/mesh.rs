@@ -33,7 +33,7 @@ const NEW: u32 = 1 << 3;
 const MACHINES_AT_ONCE: usize = 400;
 
 /// A port of every machine, and the destinations of connections to it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct MeshForward {
     pub(crate) protocol: Protocol,
     pub(crate) port: u16,
@@ -109,7 +109,7 @@ pub(super) fn sets() -> [Set<'static>; 6] {
 }
 
 /// Another machine of the mesh.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Machine {
     /// Its own address on the mesh's network.
     pub(crate) address: IpAddr,
