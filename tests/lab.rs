@@ -162,3 +162,30 @@ fn a_lost_machine_is_told_from_a_silent_one() {
     std::thread::sleep(std::time::Duration::from_secs(7));
     assert_eq!(count(&nodes(&lab, "m1"), "Down"), 1, "{:?}", nodes(&lab, "m1"));
 }
+
+/// The heartbeat is so long that only the check of the machine can find the loss. Most nodes do not call the new leader,
+/// like those that are still looking for it; their machines answer, so they are not down.
+#[test]
+fn the_tasks_of_a_lost_leader_run_elsewhere() {
+    let lab = Lab::up(&["--managers", "3", "--workers", "2"]);
+    assert!(wait_until(|| count(&nodes(&lab, "m1"), "Ready") == 5), "{:?}", nodes(&lab, "m1"));
+    lab.on("m1", &["swarm", "update", "--dispatcher-heartbeat", "10m"]).ok();
+    let on_managers = ["--constraint", "node.role==manager", "--replicas", "3", "hoist/hello"];
+    lab.on("m1", &[&["service", "create", "--name", "web"][..], &on_managers].concat()).ok();
+    let id = |at: &str| lab.on(at, &["info", "--format", "{{.Swarm.NodeID}}"]).ok().trim().to_owned();
+    let leads = |at: &&str| nodes(&lab, at).contains(&format!("{} Ready Leader", id(at)));
+    let leader = ["m1", "m2", "m3"].into_iter().find(leads).unwrap();
+    let (lost, other) = (id(leader), if leader == "m1" { "m2" } else { "m1" });
+    let running = || {
+        let words = ["service", "ps", "--no-resolve", "--format", "{{.Node}} {{.CurrentState}}", "web"];
+        let tasks = lab.on(other, &words).stdout;
+        tasks.lines().filter(|line| line.contains(" Running") && !line.starts_with(&lost)).count()
+    };
+    assert_eq!(running(), 2);
+    lab.lab(&["kill", "--daemon", "w1", "w2"]).ok();
+    let began = std::time::Instant::now();
+    lab.lab(&["kill", leader]).ok();
+    assert!(wait_until(|| running() == 3), "{:?}", nodes(&lab, other));
+    println!("elsewhere after {:?}", began.elapsed());
+    assert_eq!(count(&nodes(&lab, other), "Down"), 1, "{:?}", nodes(&lab, other));
+}

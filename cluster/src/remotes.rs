@@ -37,13 +37,15 @@ struct State {
     /// The leader that the last manager named when it refused a request.
     leader: Option<(NodeId, String)>,
     next: usize,
+    /// The address of the latest connection.
+    current: String,
     /// How many managers have been tried since one last responded.
     tried: usize,
 }
 
 impl Remotes {
     pub fn new(link: Link, dir: PathBuf, file: NodeFile, member: Member) -> Self {
-        let state = Mutex::new(State { file, leader: None, next: 0, tried: 0 });
+        let state = Mutex::new(State { file, leader: None, next: 0, current: String::new(), tried: 0 });
         Self { member, link, dir, state, renew: Notify::new(), record: watch::Sender::new(None) }
     }
 
@@ -80,15 +82,17 @@ impl Remotes {
 impl Dispatchers for Remotes {
     fn next(&self) -> Connection {
         let mut state = self.state();
-        if let Some((node, address)) = &state.leader {
-            return connection(self.link.channel(address, To::Node(node.clone())));
+        if let Some((node, address)) = state.leader.clone() {
+            state.current = address;
+            return connection(self.link.channel(&state.current, To::Node(node)));
         }
         let count = state.file.managers.len().max(1);
         let at = state.next % count;
         state.next = at + 1;
         // If no manager is known, this node itself may be one.
-        let address = state.file.managers.get(at).map_or(&state.file.advertise, |manager| &manager.address);
-        connection(self.link.channel(address, To::Manager))
+        let address = state.file.managers.get(at).map_or(&state.file.advertise, |manager| &manager.address).clone();
+        state.current = address;
+        connection(self.link.channel(&state.current, To::Manager))
     }
 
     fn ended(&self, why: &Status) -> bool {
@@ -98,6 +102,12 @@ impl Dispatchers for Remotes {
         if why.code() == Code::Aborted {
             // This node ended the session itself.
             return true;
+        }
+        if state.tried == 0
+            && let Some(at) = state.file.managers.iter().position(|manager| manager.address == state.current)
+        {
+            // Try this manager last: if its machine is lost, a connection takes seconds to fail.
+            state.next = at + 1;
         }
         state.tried += 1;
         if hint.is_some() && hint != state.leader {

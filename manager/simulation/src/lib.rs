@@ -22,6 +22,7 @@ mod clock;
 mod connection;
 mod containers;
 mod faults;
+mod leader_loss;
 pub mod linear;
 mod machine;
 mod membership;
@@ -30,6 +31,7 @@ mod world;
 
 use std::time::Duration;
 
+pub use leader_loss::{Declared, Loss};
 pub use world::Counts;
 
 /// The size of a cluster, and how long faults occur.
@@ -63,14 +65,25 @@ pub struct Report {
 /// # Errors
 /// Says what did not hold.
 pub fn run(setup: &Setup, seed: u64) -> Result<Report, String> {
+    simulate(async {
+        let world = world::World::new(setup, seed);
+        world.run(setup).await.map(|(fingerprint, counts)| Report { fingerprint, counts })
+    })
+}
+
+/// Simulates the loss of the leader in a cluster with the default settings.
+///
+/// # Errors
+/// If the cluster does not come together, or silent nodes are never declared down.
+pub fn lose_leader(setup: &Setup, seed: u64, loss: Loss) -> Result<Declared, String> {
+    simulate(leader_loss::run(setup, seed, loss))
+}
+
+fn simulate<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()
         .map_err(|error| error.to_string())?;
-    let local = tokio::task::LocalSet::new();
-    local.block_on(&runtime, async {
-        let world = world::World::new(setup, seed);
-        world.run(setup).await.map(|(fingerprint, counts)| Report { fingerprint, counts })
-    })
+    tokio::task::LocalSet::new().block_on(&runtime, work)
 }

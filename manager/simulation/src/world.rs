@@ -269,7 +269,7 @@ impl World {
     }
 
     /// Sets up the cluster: first a single manager, then the others and the agents' nodes.
-    async fn found(self: &Rc<Self>) -> Result<(), String> {
+    pub(crate) async fn found(self: &Rc<Self>) -> Result<(), String> {
         self.machines[0].start(self).await?;
         let first = self.machines[0].reached().ok_or("the first manager does not run")?;
         first.raft.welcome().await.map_err(|error| error.to_string())?;

@@ -3,7 +3,7 @@
 
 use std::{ops::RangeInclusive, thread, time::Duration};
 
-use hoist_simulation::{Counts, Setup, run};
+use hoist_simulation::{Counts, Loss, Setup, lose_leader, run};
 
 fn short() -> Setup {
     Setup { faults: Duration::from_secs(10), ..Setup::default() }
@@ -47,6 +47,19 @@ fn a_seed_can_be_run_again() {
 fn changes_that_no_loop_hears_of_are_made_up_for() {
     let seen = all_hold(&Setup { notes_get_lost: true, ..short() }, 4..=6);
     assert!(seen.lost_notes > 10, "{seen:?}");
+}
+
+/// The times are simulated ones, and the same in every run. Starting the tasks elsewhere takes the rest of five seconds.
+#[test]
+fn a_lost_leader_is_down_in_time_and_busy_machines_are_not() {
+    let three_heartbeats = Duration::from_secs(15);
+    for (managers, seed) in [(3, 1), (3, 2), (3, 3), (5, 4), (5, 5)] {
+        let setup = Setup { managers, ..Setup::default() };
+        let lost = lose_leader(&setup, seed, Loss::Machine).unwrap();
+        assert!(lost.leader < Duration::from_millis(4500) && lost.another >= three_heartbeats, "seed {seed}: {lost:?}");
+        let busy = lose_leader(&setup, seed, Loss::Program).unwrap();
+        assert!(busy.leader.min(busy.another) >= three_heartbeats, "seed {seed}: {busy:?}");
+    }
 }
 
 /// A check that does not find a known fault would be worthless.

@@ -69,6 +69,8 @@ pub(crate) struct Inner {
     sessions: Mutex<BTreeMap<SessionId, Session>>,
     /// Nodes that have called although they are recorded as late or down.
     returned: Mutex<BTreeSet<NodeId>>,
+    /// In a simulation, the nodes whose machines do not answer.
+    lost: Mutex<BTreeSet<NodeId>>,
     changed: tokio::sync::Notify,
     router: router::Router,
     leadership: Leadership,
@@ -94,12 +96,18 @@ impl Dispatcher {
                 uses: Uses::default(),
                 sessions,
                 returned: Mutex::default(),
+                lost: Mutex::default(),
                 changed,
                 router,
                 leadership,
                 callers,
             }),
         }
+    }
+
+    /// Sets the nodes whose machines do not answer. For simulations, which have no kernels to ask.
+    pub fn simulate_lost(&self, nodes: BTreeSet<NodeId>) {
+        *self.inner.lost.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
     }
 
     /// Returns what the agents report about the tasks' devices.

@@ -15,6 +15,9 @@ const TRIES: u32 = 3;
 /// Time for each of them.
 const EACH: Duration = Duration::from_millis(450);
 
+/// How long it takes to find that nothing answers.
+pub(super) const IN_VAIN: Duration = EACH.saturating_mul(TRIES);
+
 /// Returns whether anything at this address answers.
 pub(super) async fn answers(address: &str) -> bool {
     for _ in 0..TRIES {

@@ -172,16 +172,18 @@ impl Dispatcher {
     ///
     /// Nodes that have not called since this manager began to lead get one grace period. As soon as a node has missed a
     /// heartbeat, this also checks whether its machine answers at all; if it does not, the node is down before the
-    /// grace period is over.
+    /// grace period is over. Other managers are checked first: the loss of one is the usual reason for a new leader.
     pub(crate) async fn watch_nodes(&self, cancel: CancellationToken) -> Result<(), StoreError> {
         let started = Instant::now() + self.bound();
         let mut first_look = Some((Instant::now() + self.late_after()).min(started));
+        // A lost leader has already been silent for as long as the election took.
+        let mut managers_look = Some((Instant::now() + self.late_after() - SOON / 2).min(started));
         let mut graced = false;
         let mut probes: JoinSet<(NodeId, bool)> = JoinSet::new();
         loop {
             self.mark_returned().await?;
             let next = self.sessions().values().map(|s| s.late.map_or(s.deadline, |late| late.min(s.deadline))).min();
-            let waits = [next, first_look, (!graced).then_some(started)];
+            let waits = [next, managers_look, first_look, (!graced).then_some(started)];
             let next = waits.into_iter().flatten().min();
             let timer = async {
                 match next {
@@ -209,6 +211,10 @@ impl Dispatcher {
                 () = timer => {}
             }
             let now = Instant::now();
+            if managers_look.take_if(|at| *at <= now).is_some() {
+                let managers: Vec<NodeId> = self.silent().into_iter().filter(|id| self.is_silent_manager(id)).collect();
+                self.probe(&managers, &mut probes);
+            }
             if first_look.take_if(|at| *at <= now).is_some() {
                 self.probe(&self.silent(), &mut probes);
             }
@@ -242,9 +248,25 @@ impl Dispatcher {
             .view(|tables| tables.nodes().iter().filter(|node| silent(node)).map(|node| node.id.clone()).collect())
     }
 
-    /// Finds out in the background whether the machines of these nodes answer at all. In a simulation there are none.
+    /// Returns whether a node is another manager, and has not called since this one began to lead.
+    fn is_silent_manager(&self, id: &NodeId) -> bool {
+        let own = self.inner.leadership.status().id;
+        let is_other = |node: &Node| node.raft.as_ref().is_some_and(|member| member.id != own);
+        self.inner.store.view(|tables| {
+            tables.get::<Node>(id).is_some_and(|node| node.status.state == NodeState::Unknown && is_other(node))
+        })
+    }
+
+    /// Finds out in the background whether the machines of these nodes answer at all.
     fn probe(&self, nodes: &[NodeId], probes: &mut JoinSet<(NodeId, bool)>) {
         if self.inner.callers == Callers::Own {
+            let lost = self.inner.lost.lock().unwrap_or_else(PoisonError::into_inner);
+            for id in nodes.iter().filter(|id| lost.contains(*id)).cloned() {
+                probes.spawn(async move {
+                    tokio::time::sleep(probe::IN_VAIN).await;
+                    (id, false)
+                });
+            }
             return;
         }
         for id in nodes {
@@ -258,11 +280,16 @@ impl Dispatcher {
 
     /// Marks a node as down whose machine does not answer, unless it has called meanwhile. If most nodes are silent, the
     /// fault is more likely this manager's own network, and they get their whole time: then returns false.
+    ///
+    /// A manager that has not called since the election does not get that time. The other nodes may still be looking for
+    /// the new leader, and the votes that it has just received show that it reaches the managers.
     async fn give_up(&self, node: &NodeId) -> Result<bool, StoreError> {
-        let all = self
-            .inner
-            .store
-            .view(|tables| tables.nodes().iter().filter(|node| node.status.state != NodeState::Down).count());
+        let is_there = |node: &Node| node.status.state != NodeState::Down;
+        if !self.inner.store.view(|tables| tables.get::<Node>(node).is_some_and(|node| is_there(node))) {
+            return Ok(true);
+        }
+        let is_silent_manager = self.is_silent_manager(node);
+        let all = self.inner.store.view(|tables| tables.nodes().iter().filter(|node| is_there(node)).count());
         {
             let mut sessions = self.sessions();
             let calls = |session: &Session| session.late.is_some();
@@ -270,7 +297,7 @@ impl Dispatcher {
             if sessions.values().any(|session| session.node == *node && calls(session)) {
                 return Ok(true);
             }
-            if calling * 2 < all {
+            if calling * 2 < all && !is_silent_manager {
                 return Ok(false);
             }
             sessions.retain(|_, session| {
