@@ -107,6 +107,35 @@ fn when_the_machine_shuts_down_containers_stop_in_order() {
 }
 
 #[test]
+fn a_removal_stops_containers_and_the_tasks_of_services() {
+    let mut host = Host::new();
+    host.busybox();
+    host.kill_daemon();
+    let (daemon, notes) = unit(&host, &std::env::var("PATH").unwrap());
+    assert_eq!(heard(&notes), "READY=1");
+    host.hoist(&["run", "-d", "--stop-timeout", "0", "--restart", "always", "busybox", "sleep", "600"]).ok();
+    host.hoist(&["swarm", "init", "--advertise-addr", "127.0.0.1"]).ok();
+    host.hoist(&["service", "create", "--stop-grace-period", "0s", "busybox", "sleep", "600"]).ok();
+    let running = || fs::read_dir(host.run_root().join("containers")).unwrap().count();
+    assert_eq!(running(), 2);
+    let request = host.run_root().join("stop-containers");
+    fs::write(&request, "").unwrap();
+    end(daemon);
+    assert_eq!(running(), 0);
+    assert!(!request.exists(), "the next daemon would stop containers too");
+}
+
+#[test]
+fn an_old_kernel_is_refused_in_one_sentence() {
+    let mut host = Host::new();
+    host.kill_daemon();
+    let mut command = host.command("setarch");
+    command.args(["--uname-2.6", HOIST, "daemon", "--data-root"]).arg(host.data_root());
+    let said = run(command.arg("--run-root").arg(host.run_root())).fails(1);
+    assert!(said.contains("is too old: Hoist needs Linux 5.12 or later; install a newer kernel"), "{said}");
+}
+
+#[test]
 fn a_socket_that_the_service_manager_made_is_for_the_group() {
     let mut host = Host::new();
     host.kill_daemon();
@@ -136,11 +165,16 @@ fn a_socket_that_the_service_manager_made_is_for_the_group() {
 fn a_daemon_is_reached_by_ssh() {
     let host = Host::new();
     host.busybox();
-    // The other machine is this one: the last argument is the command for its shell.
+    // The other machine is this one: the arguments after its name are the command for its shell.
     let log = host.path().join("ssh.log");
-    let there =
-        format!("HOIST_HOST={} PATH={}:$PATH", host.docker_host(), Path::new(HOIST).parent().unwrap().display());
-    let ssh = format!("echo \"$*\" >> {}\nfor last; do :; done\nexport {there}\nexec sh -c \"$last\"", log.display());
+    let far = host.path().join("far");
+    fs::create_dir(&far).unwrap();
+    for name in ["hoist", "docker"] {
+        std::os::unix::fs::symlink(HOIST, far.join(name)).unwrap();
+    }
+    let there = format!("HOIST_HOST={} PATH={}:$PATH", host.docker_host(), far.display());
+    let skip = "while [ \"$1\" != -- ]; do shift; done; shift 2";
+    let ssh = format!("echo \"$*\" >> {}\n{skip}\nexport {there}\nexec sh -c \"$*\"", log.display());
     let path = script(&host, "ssh", &ssh);
     let from_afar = |args: &[&str]| {
         let mut command = host.command(HOIST);
@@ -151,6 +185,13 @@ fn a_daemon_is_reached_by_ssh() {
     assert!(fs::read_to_string(&log).unwrap().starts_with("-o ConnectTimeout=30 -T -l ann -p 2222 -- node1 sh -c "));
     from_afar(&["context", "create", "far", "--docker", "host=ssh://node1"]).ok();
     assert!(from_afar(&["-c", "far", "images"]).ok().contains("busybox"));
+    // The container sees the end of its input, with both clients and both variables.
+    for (client, variable) in [(HOIST, "HOIST_HOST"), (HOIST, "DOCKER_HOST"), ("docker", "DOCKER_HOST")] {
+        let mut command = host.command("sh");
+        command.args(["-c", "echo piped | timeout 60 \"$0\" run --rm -i busybox cat", client]);
+        command.env("PATH", &path).env_remove("HOIST_HOST").env(variable, host_name);
+        assert_eq!(run(&mut command).ok(), "piped\n", "{client} with {variable}");
+    }
     // A machine that cannot be reached.
     script(&host, "ssh", "echo 'ssh: Could not resolve hostname node1' >&2; exit 255");
     let said = from_afar(&["-H", host_name, "ps"]).fails(1);

@@ -123,6 +123,9 @@ impl Rooms {
         if job.is_some_and(Job::is_over) {
             tracing::info!("the batch job has ended: stopping all containers");
             self.state.engine.shut_down().await;
+        } else if service::is_being_removed(run_root) {
+            tracing::info!("Hoist is being removed: stopping all containers");
+            service::with_patience(self.state.engine.shut_down()).await;
         } else if service::is_machine_stopping().await {
             tracing::info!("the machine is shutting down: stopping all containers");
             service::with_patience(self.state.engine.shut_down()).await;

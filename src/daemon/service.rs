@@ -1,6 +1,6 @@
 //! Communication with the service manager (systemd).
 
-use std::{os::unix::net::UnixDatagram, time::Duration};
+use std::{os::unix::net::UnixDatagram, path::Path, time::Duration};
 
 use tokio::process::Command;
 
@@ -42,6 +42,12 @@ pub async fn is_machine_stopping() -> bool {
         // Other service managers do not have this state.
         _ => false,
     }
+}
+
+/// Returns whether Hoist is being removed from the machine, in which case containers must be stopped too.
+/// `contrib/setup.sh` creates the file before it stops the daemon; it counts only once.
+pub fn is_being_removed(run_root: &Path) -> bool {
+    fs_err::remove_file(run_root.join("stop-containers")).is_ok()
 }
 
 /// Runs long work, and keeps asking the service manager for more time, so that it does not consider the daemon hung.
