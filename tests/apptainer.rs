@@ -1,6 +1,8 @@
 //! Apptainer's commands, as a user without any rights types them.
 #![allow(clippy::unwrap_used)] // a failure in a helper must fail the test
 
+#[path = "apptainer/original.rs"]
+mod original;
 mod support;
 
 use std::fs;
@@ -141,7 +143,8 @@ fn mounts_and_variables_are_those_that_were_asked_for() {
         "contentcontentcontent/bin/busybox\n"
     );
     assert_eq!(says(&format!("SINGULARITY_BIND={data}:/x apptainer exec"), "cat /x/file"), "content");
-    let inner = format!("apptainer exec -B {data}:$HOME/none image true");
+    assert_eq!(says(&format!("apptainer exec -B {data}:$HOME/none"), "cat ~/none/file"), "content");
+    let inner = format!("apptainer exec -B {data}:/x,{data}:/x/none image true");
     assert!(plain.says(&inner).fails(255).contains("create it there first"));
 
     let contained = "ls -A ~ /tmp; ls /dev; ls /proc | grep -c \"^[0-9]\"; echo $ON_HOST; touch ~/x /tmp/x; pwd";
@@ -210,6 +213,13 @@ fn images_come_from_registries_and_can_be_read_by_others() {
     );
 
     plain.says(&format!("apptainer pull docker://{name}")).ok();
+    // As Nextflow, Snakemake and cwltool write it.
+    plain
+        .says(&format!(
+            "APPTAINER_PULLFOLDER=.. singularity pull --name named.img docker://{name}; test -f ../named.img"
+        ))
+        .ok();
+    plain.says(&format!("apptainer pull --sandbox --tmpdir .. box docker://{name}; test -x box/bin/busybox")).ok();
     assert!(plain.says(&format!("apptainer pull docker://{name}")).fails(255).contains("--force"));
     assert_eq!(plain.says("apptainer run tool_1.sif; ./tool_1.sif a 'b c'").ok(), "it's|a|b c|");
     assert_eq!(plain.says(&format!("singularity run docker://{name}")).ok(), "it's|");

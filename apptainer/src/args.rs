@@ -14,6 +14,7 @@ use crate::build::guard::{CLEANER, GUARD};
     disable_version_flag = true,
     subcommand_required = true,
     arg_required_else_help = true,
+    args_override_self = true,
     after_help = "Examples:
   apptainer pull python.sif docker://python:3.13
   apptainer exec python.sif python3 script.py
@@ -148,7 +149,7 @@ pub(crate) struct Flags {
     /// Like --contain, and isolate processes, IPC and the environment too
     #[arg(short = 'C', long)]
     pub containall: bool,
-    /// Behave more like Docker: --containall, --writable-tmpfs, --no-umask and --no-eval
+    /// Behave more like Docker: --containall, --writable-tmpfs, --no-init, --no-umask and --no-eval
     #[arg(long)]
     pub compat: bool,
     /// Do not mount the home directory
@@ -163,7 +164,7 @@ pub(crate) struct Flags {
     /// Skip default mounts: home, tmp, cwd, proc, sys, dev, bind-paths or a path
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub no_mount: Vec<String>,
-    /// Host directory for /tmp and /var/tmp with --contain, and for --scratch
+    /// Host directory for /tmp, /var/tmp and the home with --contain, and for --scratch
     #[arg(short = 'W', long, value_name = "DIR")]
     pub workdir: Option<PathBuf>,
     /// Mount an empty scratch directory at this path
@@ -193,6 +194,12 @@ pub(crate) struct Flags {
     /// Run in a new PID namespace
     #[arg(short = 'p', long)]
     pub pid: bool,
+    /// Do not run in a new PID namespace, even with --containall or --compat
+    #[arg(long)]
+    pub no_pid: bool,
+    /// With --pid, run the program itself as process 1
+    #[arg(long)]
+    pub no_init: bool,
     /// Run in a new IPC namespace
     #[arg(short = 'i', long)]
     pub ipc: bool,
@@ -217,7 +224,7 @@ pub(crate) struct Flags {
     /// Use the umask 0022 instead of the current one
     #[arg(long)]
     pub no_umask: bool,
-    /// Do not let a shell evaluate the variables and arguments of an OCI image
+    /// Do not expand $NAME and the like in the values of variables, or in the arguments of an OCI image
     #[arg(long)]
     pub no_eval: bool,
     #[command(flatten)]
@@ -236,8 +243,6 @@ pub(crate) struct Flags {
     pub unsquash: bool,
     #[arg(long, hide = true)]
     pub underlay: bool,
-    #[arg(long, hide = true)]
-    pub no_init: bool,
     #[arg(long, hide = true)]
     pub ignore_subuid: bool,
     #[arg(long, hide = true)]
@@ -273,6 +278,15 @@ pub(crate) struct Pull {
     /// Overwrite an existing file
     #[arg(short = 'F', long)]
     pub force: bool,
+    /// File to write; the same as the first argument
+    #[arg(long, value_name = "FILE")]
+    pub name: Option<OsString>,
+    /// Write a sandbox directory instead of a .sif file
+    #[arg(long)]
+    pub sandbox: bool,
+    /// Directory for temporary files [default: APPTAINER_TMPDIR, or the cache]
+    #[arg(long, value_name = "DIR")]
+    pub tmpdir: Option<PathBuf>,
     /// Directory to save the file in
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
@@ -309,6 +323,12 @@ pub(crate) struct Build {
     /// Bind-mount a file or directory of the host during %post and %test
     #[arg(short = 'B', long, value_name = "SPEC")]
     pub bind: Vec<String>,
+    /// Bind-mount during %post and %test, in the long form: type=bind,source=PATH,destination=PATH[,ro]
+    #[arg(long, value_name = "SPEC")]
+    pub mount: Vec<String>,
+    /// Directory for temporary files [default: APPTAINER_TMPDIR, or the cache]
+    #[arg(long, value_name = "DIR")]
+    pub tmpdir: Option<PathBuf>,
     /// Enable NVIDIA GPUs during %post and %test
     #[arg(long)]
     pub nv: bool,
@@ -321,6 +341,13 @@ pub(crate) struct Build {
     /// Accepted for compatibility; files are always readable by their owner
     #[arg(long, hide = true)]
     pub fix_perms: bool,
+    // Accepted for compatibility: they ask for what happens in any case.
+    #[arg(long, hide = true)]
+    pub userns: bool,
+    #[arg(long, hide = true)]
+    pub ignore_subuid: bool,
+    #[arg(long, hide = true)]
+    pub ignore_fakeroot_command: bool,
     #[command(flatten)]
     pub registry: Registry,
     /// .sif file or directory to build
@@ -329,17 +356,26 @@ pub(crate) struct Build {
     pub source: OsString,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct NewInstance {
+    #[command(flatten)]
+    pub flags: Flags,
+    /// Write the instance's process ID to this file
+    #[arg(long, value_name = "FILE")]
+    pub pid_file: Option<PathBuf>,
+    /// Image, name of the instance, then arguments for its script
+    #[arg(value_name = "IMAGE NAME [ARG]", required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    pub words: Vec<OsString>,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Instance {
     /// Start a container in the background
     #[command(after_help = "Example:\n  apptainer instance start server.sif web\n  apptainer exec instance://web ps")]
-    Start {
-        #[command(flatten)]
-        flags: Box<Flags>,
-        /// Image, name of the instance, then arguments for its start script
-        #[arg(value_name = "IMAGE NAME [ARG]", required = true, trailing_var_arg = true, allow_hyphen_values = true)]
-        words: Vec<OsString>,
-    },
+    Start(Box<NewInstance>),
+    /// Start a container in the background, with its default command in place of the start script
+    #[command(after_help = "Example:\n  apptainer instance run docker://redis:8 cache")]
+    Run(Box<NewInstance>),
     /// List running instances
     #[command(after_help = "Example:\n  apptainer instance list 'web*'")]
     List {
@@ -416,6 +452,9 @@ pub(crate) enum Cache {
     /// Show how much the cache holds
     #[command(after_help = "Example:\n  apptainer cache list --verbose")]
     List {
+        /// Only these kinds of entries, separated by commas: blob (downloaded), image (unpacked) or all
+        #[arg(short = 'T', long = "type", value_name = "KIND", value_delimiter = ',')]
+        kinds: Vec<String>,
         /// List every entry
         #[arg(short, long)]
         verbose: bool,
@@ -423,6 +462,9 @@ pub(crate) enum Cache {
     /// Remove downloaded layers and unpacked images that no container uses
     #[command(after_help = "Example:\n  apptainer cache clean --days 30")]
     Clean {
+        /// Only these kinds of entries, separated by commas: blob (downloaded), image (unpacked) or all
+        #[arg(short = 'T', long = "type", value_name = "KIND", value_delimiter = ',')]
+        kinds: Vec<String>,
         /// Do not ask for confirmation
         #[arg(short, long)]
         force: bool,

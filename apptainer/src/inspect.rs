@@ -52,7 +52,12 @@ impl Files {
 
     /// Returns the scripts that set variables, with their full paths.
     fn environment(&self, directory: &str) -> Result<Vec<(String, String)>> {
-        let names = self.names(&format!("{directory}/env"))?.into_iter().filter(|name| name.ends_with(".sh"));
+        // The other scripts are the same in all images.
+        let is_own = |name: &String| {
+            name.ends_with(".sh")
+                && (name.starts_with("10-docker") || name.starts_with('9') && name.contains("-environment"))
+        };
+        let names = self.names(&format!("{directory}/env"))?.into_iter().filter(is_own);
         let read = |name: String| {
             let text = self.text(directory, &format!("env/{name}"))?.unwrap_or_default();
             Ok((format!("/{directory}/env/{name}"), text))
@@ -87,12 +92,16 @@ pub(crate) fn describe(root: &Path) -> Result<Value> {
 
 fn everything(files: &Files) -> Result<Value> {
     let mut found = attributes(files, DIRECTORY, |_| true)?;
-    let app = |name: String| Ok((name.clone(), attributes(files, &files.app(&name)?, |_| true)?.into()));
-    let apps = files.names(app::APPS)?.into_iter().map(app).collect::<Result<Map<_, _>>>()?;
+    let apps = apps(files)?;
     if !apps.is_empty() {
         found.insert("apps".into(), apps.into());
     }
     Ok(document(found))
+}
+
+fn apps(files: &Files) -> Result<Map<String, Value>> {
+    let app = |name: String| Ok((name.clone(), attributes(files, &files.app(&name)?, |_| true)?.into()));
+    files.names(app::APPS)?.into_iter().map(app).collect()
 }
 
 fn document(attributes: Map<String, Value>) -> Value {
@@ -102,18 +111,19 @@ fn document(attributes: Map<String, Value>) -> Value {
 /// Returns the wanted parts of an image, or of the app in `directory`.
 fn attributes(files: &Files, directory: &str, wanted: impl Fn(&str) -> bool) -> Result<Map<String, Value>> {
     let mut attributes = Map::new();
+    for (name, file) in TEXTS.into_iter().filter(|(name, _)| wanted(name)) {
+        if let Some(text) = files.text(directory, file)? {
+            attributes.insert(name.into(), text.trim_end_matches('\n').into());
+        }
+    }
+    if wanted("environment") {
+        let scripts = files.environment(directory)?.into_iter();
+        let scripts = scripts.map(|(path, text)| (path, text.trim_end_matches('\n').into()));
+        attributes.insert("environment".into(), Value::Object(scripts.collect()));
+    }
     if wanted("labels") {
         let found = files.text(directory, "labels.json")?.unwrap_or_default();
         attributes.insert("labels".into(), json!(labels(found.as_bytes())));
-    }
-    if wanted("environment") {
-        let scripts = files.environment(directory)?.into_iter().map(|(path, text)| (path, text.into()));
-        attributes.insert("environment".into(), Value::Object(scripts.collect()));
-    }
-    for (name, file) in TEXTS.into_iter().filter(|(name, _)| wanted(name)) {
-        if let Some(text) = files.text(directory, file)? {
-            attributes.insert(name.into(), text.into());
-        }
     }
     Ok(attributes)
 }
@@ -147,10 +157,7 @@ pub(crate) fn inspect(args: &Inspect) -> Result<u8> {
         let found = match &args.app {
             _ if args.all => everything(&files)?,
             Some(name) => document(Map::from_iter([("apps".to_owned(), json!({ name: found }))])),
-            None if args.list_apps => {
-                let names = files.names(app::APPS)?.into_iter().map(|name| (name, json!({})));
-                document(Map::from_iter([("apps".to_owned(), Value::Object(names.collect()))]))
-            }
+            None if args.list_apps => document(Map::from_iter([("apps".to_owned(), apps(&files)?.into())])),
             None => document(found),
         };
         say::print(&format!("{}\n", serde_json::to_string_pretty(&found)?))?;
@@ -164,11 +171,11 @@ pub(crate) fn inspect(args: &Inspect) -> Result<u8> {
                     let value = value.as_str().unwrap_or_default();
                     text.push_str(&match name.as_str() {
                         "labels" => format!("{key}: {value}\n"),
-                        _ => format!("=== {key} ===\n{value}\n"),
+                        _ => format!("=== {key} ===\n{value}\n\n"),
                     });
                 }
             }
-            value => text.push_str(&format!("{}\n", value.as_str().unwrap_or_default().trim_end_matches('\n'))),
+            value => text.push_str(&format!("{}\n", value.as_str().unwrap_or_default())),
         }
     }
     say::print(&text)?;

@@ -1,7 +1,7 @@
 //! Instances, which are named containers in the background.
 //!
 //! The first process of an instance runs until the instance is stopped, even if the start script ends earlier. It stays
-//! in the cgroup in which it was started, so that a batch job's instances end with the job.
+//! in the cgroup in which it was started, and a batch job's instances end with the job.
 
 use std::ffi::OsString;
 use std::io::{Read, Write};
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::args::Flags;
 use crate::container::{self, Action, Plan, Request, namespace, supervise};
 use crate::failure::{Doing, Failure, Result};
-use crate::say;
+use crate::{job, say};
 
 /// The message that an instance sends once it has started.
 const READY: &[u8] = b"ready";
@@ -80,7 +80,7 @@ fn one(name: &str) -> Result<Record> {
 }
 
 /// Starts an instance. `line` is the whole command line, with which its first process starts this program again.
-pub(crate) fn start(plan: Plan, name: &str, image: &str, line: &[OsString]) -> Result<u8> {
+pub(crate) fn start(plan: Plan, name: &str, image: &str, pid_file: Option<&Path>, line: &[OsString]) -> Result<u8> {
     if container::inside().is_some() {
         return first_process(plan);
     }
@@ -92,12 +92,19 @@ pub(crate) fn start(plan: Plan, name: &str, image: &str, line: &[OsString]) -> R
     }
     let directory = directory()?;
     fs::create_dir_all(&directory)?;
-    let [out, err] = ["out", "err"].map(|end| directory.join(format!("{name}.{end}")));
+    // Where Apptainer has them, as scripts read them from there.
+    let user = container::account::Account::of_caller(false).name;
+    let logs = directory.with_file_name("logs").join(hoist_toolbox::host_name()).join(user);
+    fs::create_dir_all(&logs)?;
+    let [out, err] = ["out", "err"].map(|end| logs.join(format!("{name}.{end}")));
+    let pid_file = pid_file.map(fs::File::create).transpose()?;
     let logs = (fs::File::create(&out)?.into_file(), fs::File::create(&err)?.into_file());
 
+    let job = job::find();
     namespace::enter(plan.separate, plan.as_root)?;
     namespace::keep_rights()?;
     let (mut ours, theirs) = UnixStream::pair()?;
+    job::send(&ours, job.as_ref())?;
     let mut command = container::again(line, &plan.image)?;
     command.stdin(Stdio::from(OwnedFd::from(theirs))).stdout(logs.0).stderr(logs.1);
     let child = command.spawn().doing(|| "cannot start the instance".into())?;
@@ -125,6 +132,9 @@ pub(crate) fn start(plan: Plan, name: &str, image: &str, line: &[OsString]) -> R
     };
     let path = directory.join(format!("{name}.json"));
     hoist_toolbox::Replace::PRIVATE.durable(false).write(&path, &serde_json::to_vec_pretty(&record)?)?;
+    if let Some(mut file) = pid_file {
+        writeln!(file, "{pid}")?;
+    }
     say::info(format!("instance {name} has started"));
     Ok(0)
 }
@@ -132,6 +142,7 @@ pub(crate) fn start(plan: Plan, name: &str, image: &str, line: &[OsString]) -> R
 /// Runs as an instance's first process: starts the script, reaps processes, and stops all of them on a signal.
 fn first_process(plan: Plan) -> Result<u8> {
     rustix::process::setsid()?;
+    let job = job::receive(std::io::stdin())?;
     namespace::enter_mounts()?;
     let nothing = fs::File::open("/dev/null")?;
     let script = plan.enter()?;
@@ -147,6 +158,9 @@ fn first_process(plan: Plan) -> Result<u8> {
 
     let all = SigSet::all();
     all.thread_block()?;
+    if let Some(job) = job {
+        job::end_with(job);
+    }
     let mut stopping = false;
     loop {
         loop {
@@ -172,11 +186,10 @@ pub(crate) fn join(name: &str, flags: &Flags, action: &Action, arguments: Vec<Os
     let record = one(name)?;
     let mut request = Request::new(flags)?;
     request.home.clone_from(&record.home);
-    for prefix in crate::settings::PREFIXES {
-        for (key, value) in [("CONTAINER", &record.image), ("NAME", &record.name)] {
-            request.about.insert(format!("{prefix}_{key}"), value.clone());
-        }
-    }
+    request.describe("CONTAINER", &record.image);
+    request.describe("NAME", record.image.rsplit('/').next().unwrap_or_default());
+    request.describe("INSTANCE", &record.name);
+    request.describe("COMMAND", action.name());
     let host = container::working_directory();
     namespace::join(record.pid)?;
     let directory = (flags.cwd.as_deref(), host.as_path());
@@ -204,12 +217,15 @@ pub(crate) fn list(pattern: Option<&str>, json: bool, logs: bool) -> Result<u8> 
         say::print(&format!("{}\n", serde_json::to_string_pretty(&serde_json::json!({ "instances": entries }))?))?;
         return Ok(0);
     }
-    let head = if logs { "LOGS" } else { "IP" };
-    let mut text = format!("{:<16} {:<10} {head:<15} IMAGE\n", "INSTANCE NAME", "PID");
+    let head = if logs { "LOGS" } else { "IP    IMAGE" };
+    let mut text = format!("{:<16} {:<10} {head}\n", "INSTANCE NAME", "PID");
     for record in found {
-        let more =
-            if logs { format!("{}\n{:<28}{}", record.err.display(), "", record.out.display()) } else { String::new() };
-        text.push_str(&format!("{:<16} {:<10} {more:<15} {}\n", record.name, record.pid, record.image));
+        let more = if logs {
+            format!("{}\n{:<28}{}", record.err.display(), "", record.out.display())
+        } else {
+            format!("      {}", record.image)
+        };
+        text.push_str(&format!("{:<16} {:<10} {more}\n", record.name, record.pid));
     }
     say::print(&text)?;
     Ok(0)
@@ -227,7 +243,8 @@ pub(crate) fn stop(pattern: Option<&str>, signal: Option<&str>, patience: Durati
         return Err(Failure::new(match pattern {
             Some(pattern) => format!("there is no instance {pattern:?}; see: apptainer instance list"),
             None => "there are no instances".into(),
-        }));
+        })
+        .code(Failure::USAGE));
     }
     let directory = directory()?;
     for record in found {

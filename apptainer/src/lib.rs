@@ -5,8 +5,8 @@
 //! engine; from other crates it uses the registry client and the detection of GPU drivers.
 //!
 //! - [`main`] runs a command line; `args` defines the flags, and `settings` reads the variables that correspond to
-//!   them.
-//! - `container` plans and starts containers, `instance` those in the background.
+//!   them. `switches` accepts values after flags that need none.
+//! - `container` plans and starts containers, `instance` those in the background, which `job` ends with a batch job.
 //! - `image` finds or downloads images and unpacks them once to the caller's cache; `build` creates new ones.
 //! - `sif` and `squashfs` read and write `.sif` files.
 #![deny(unsafe_code)]
@@ -18,10 +18,12 @@ mod failure;
 mod image;
 mod inspect;
 mod instance;
+mod job;
 mod say;
 mod settings;
 mod sif;
 mod squashfs;
+mod switches;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -45,10 +47,12 @@ pub const NAMES: [(&str, Option<&str>); 3] =
 pub(crate) const VERSION: &str = concat!("1.4.0+hoist.", env!("CARGO_PKG_VERSION"));
 
 /// Flags of Apptainer that are not supported, each with the reason or a remedy.
-const REFUSED: [(&str, &str); 29] = [
+const REFUSED: [(&str, &str); 37] = [
     ("--add-caps", "a container has the caller's privileges"),
     ("--allow-setuid", "a container has the caller's privileges"),
     ("--apply-cgroups", "limits are set by the batch job, or with: systemd-run --user --scope -p MemoryMax=…"),
+    ("--arch-variant", "name it with the architecture: --arch arm/v7"),
+    ("--blkio-weight-device", "limits are set by the batch job"),
     ("--blkio-weight", "limits are set by the batch job, or with: systemd-run --user --scope -p IOWeight=…"),
     ("--boot", "it needs root; start services with: hoist run"),
     ("--cpu-shares", "limits are set by the batch job, or with: systemd-run --user --scope -p CPUWeight=…"),
@@ -63,22 +67,28 @@ const REFUSED: [(&str, &str); 29] = [
     ("--encrypt", "encrypted images are not supported"),
     ("--fusemount", "mount it on the host, and use --bind"),
     ("--keep-privs", "a container has the caller's privileges"),
+    ("--library", "the image library is not supported"),
     ("--memory", "limits are set by the batch job, or with: systemd-run --user --scope -p MemoryMax=…"),
     ("--memory-reservation", "limits are set by the batch job"),
     ("--memory-swap", "limits are set by the batch job"),
     ("--mksquashfs-args", "images are packed without mksquashfs"),
+    ("--netns-path", "it needs root; use: nsenter --net=PATH apptainer …"),
     ("--network-args", "only --network none is supported"),
+    ("--no-cleanup", "to look at a stage, build it with --sandbox"),
     ("--oci", "for containers like Docker's, use hoist run"),
+    ("--oom-kill-disable", "limits are set by the batch job"),
     ("--passphrase", "encrypted images are not supported"),
     ("--pem-path", "encrypted images are not supported"),
     ("--pids-limit", "limits are set by the batch job, or with: systemd-run --user --scope -p TasksMax=…"),
+    ("--section", "all sections of a definition are run"),
     ("--security", "the host's security rules apply"),
+    ("--sharens", "start an instance, and let each task run: apptainer exec instance://NAME"),
     ("--update", "build again instead; downloaded layers are kept"),
     ("--vm", "containers share the host's kernel"),
 ];
 
 /// Commands of Apptainer that are not supported.
-const REFUSED_COMMANDS: [(&str, &str); 15] = [
+const REFUSED_COMMANDS: [(&str, &str); 16] = [
     ("capability", "a container has the caller's privileges"),
     ("checkpoint", "checkpoints are not supported here"),
     ("config", "there is nothing to configure"),
@@ -93,13 +103,14 @@ const REFUSED_COMMANDS: [(&str, &str); 15] = [
     ("remote", "log in with: hoist login"),
     ("search", "the image library is not supported"),
     ("sign", "signatures are not supported"),
+    ("stats", "instances have no cgroup of their own; use ps or top"),
     ("verify", "signatures are not supported"),
 ];
 
 /// Runs a command line without the program's name; returns the exit code.
 pub fn main(words: impl Iterator<Item = OsString>) -> u8 {
     let line: Vec<OsString> = words.collect();
-    let cli = match Cli::try_parse_from(std::iter::once("apptainer".into()).chain(line.iter().cloned())) {
+    let cli = match Cli::try_parse_from(std::iter::once("apptainer".into()).chain(switches::without_values(&line))) {
         Ok(cli) => cli,
         Err(error) => return usage(&error, &line),
     };
@@ -207,22 +218,25 @@ fn plan(source: &Source, name: &OsString, flags: &Flags, action: Action, argumen
     }
 }
 
+fn start_instance(args: args::NewInstance, action: Action, line: &[OsString]) -> Result<u8> {
+    let mut flags = args.flags.complete();
+    // All processes of an instance end with its first one.
+    flags.pid = true;
+    let (image, mut rest) = image_and_rest(args.words)?;
+    if rest.is_empty() {
+        return Err(Failure::new("an instance needs an image and a name").code(Failure::USAGE));
+    }
+    let name = rest.remove(0).to_string_lossy().into_owned();
+    let shown = std::path::absolute(&image).ok().filter(|path| path.exists()).unwrap_or_else(|| (&image).into());
+    let mut plan = plan(&Source::parse(&image)?, &image, &flags, action, rest)?;
+    plan.describe("INSTANCE", &name);
+    instance::start(plan, &name, &shown.to_string_lossy(), args.pid_file.as_deref(), line)
+}
+
 fn on_instance(command: Instance, line: &[OsString]) -> Result<u8> {
     match command {
-        Instance::Start { flags, words } => {
-            let mut flags = flags.complete();
-            // All processes of an instance end with its first one.
-            flags.pid = true;
-            let (image, mut rest) = image_and_rest(words)?;
-            if rest.is_empty() {
-                return Err(Failure::new("instance start needs an image and a name").code(Failure::USAGE));
-            }
-            let name = rest.remove(0).to_string_lossy().into_owned();
-            let shown =
-                std::path::absolute(&image).ok().filter(|path| path.exists()).unwrap_or_else(|| (&image).into());
-            let plan = plan(&Source::parse(&image)?, &image, &flags, Action::Start, rest)?;
-            instance::start(plan, &name, &shown.to_string_lossy(), line)
-        }
+        Instance::Start(args) => start_instance(*args, Action::Start, line),
+        Instance::Run(args) => start_instance(*args, Action::Run, line),
         Instance::List { json, logs, name } => instance::list(name.as_deref(), json, logs),
         Instance::Stop { all, force, signal, timeout, name } => {
             if name.is_none() && !all {
@@ -236,9 +250,12 @@ fn on_instance(command: Instance, line: &[OsString]) -> Result<u8> {
 
 fn on_cache(command: &CacheCommand) -> Result<u8> {
     let cache = Cache::open()?;
-    let entries = cache.entries();
+    let (CacheCommand::List { kinds, .. } | CacheCommand::Clean { kinds, .. }) = command;
+    let kinds = kinds.iter().map(|name| kinds_of(name)).collect::<Result<Vec<_>>>()?;
+    let mut entries = cache.entries();
+    entries.retain(|entry| kinds.is_empty() || kinds.iter().any(|kinds| kinds.contains(&entry.kind)));
     match command {
-        CacheCommand::List { verbose } => {
+        CacheCommand::List { verbose, .. } => {
             let mut text = String::new();
             if *verbose {
                 text.push_str(&format!("{:<72} {:<20} {:<10} TYPE\n", "NAME", "LAST USED", "SIZE"));
@@ -264,7 +281,7 @@ fn on_cache(command: &CacheCommand) -> Result<u8> {
             ));
             say::print(&text)?;
         }
-        CacheCommand::Clean { force, dry_run, days } => {
+        CacheCommand::Clean { force, dry_run, days, .. } => {
             let old: Vec<Entry> = entries.into_iter().filter(|entry| is_older(entry, *days)).collect();
             let total = format_bytes(old.iter().map(|entry| entry.size).sum());
             if *dry_run {
@@ -285,6 +302,18 @@ fn on_cache(command: &CacheCommand) -> Result<u8> {
         }
     }
     Ok(0)
+}
+
+/// Returns the entries that a value of `--type` selects. Apptainer's other kinds are all images here.
+fn kinds_of(name: &str) -> Result<&'static [Kind]> {
+    match name {
+        "all" => Ok(&[Kind::Blob, Kind::Image]),
+        "blob" => Ok(&[Kind::Blob]),
+        "image" | "oci-tmp" | "oras" => Ok(&[Kind::Image]),
+        // Nothing is ever downloaded from there.
+        "library" | "shub" | "net" => Ok(&[]),
+        _ => Err(Failure::new(format!("invalid --type {name:?}: expected blob, image or all")).code(Failure::USAGE)),
+    }
 }
 
 /// Asks a question on the terminal.

@@ -37,7 +37,7 @@ fn list(names: &[&str]) -> impl Iterator<Item = String> {
 impl Flags {
     /// Applies the variables, and what flags imply.
     pub fn complete(mut self) -> Flags {
-        let switches: [(&mut bool, &[&str]); 21] = [
+        let switches: [(&mut bool, &[&str]); 22] = [
             (&mut self.cleanenv, &["CLEANENV"]),
             (&mut self.contain, &["CONTAIN"]),
             (&mut self.containall, &["CONTAINALL"]),
@@ -49,6 +49,7 @@ impl Flags {
             (&mut self.writable, &["WRITABLE"]),
             (&mut self.writable_tmpfs, &["WRITABLE_TMPFS"]),
             (&mut self.pid, &["PID", "UNSHARE_PID"]),
+            (&mut self.no_pid, &["NO_PID"]),
             (&mut self.ipc, &["IPC", "UNSHARE_IPC"]),
             (&mut self.net, &["NET", "UNSHARE_NET"]),
             (&mut self.uts, &["UTS", "UNSHARE_UTS"]),
@@ -58,7 +59,7 @@ impl Flags {
             (&mut self.no_eval, &["NO_EVAL"]),
             (&mut self.no_nv, &["NV_OFF", "NO_NV"]),
             (&mut self.no_rocm, &["ROCM_OFF", "NO_ROCM"]),
-            (&mut self.no_init, &["NOSHIMINIT"]),
+            (&mut self.no_init, &["NO_INIT", "NOSHIMINIT"]),
         ];
         for (switch, names) in switches {
             *switch |= names.iter().any(|name| is_set(name));
@@ -88,12 +89,13 @@ impl Flags {
         self.app = self.app.or_else(|| first(&["APP", "APP_NAME"]));
 
         if self.compat {
-            (self.containall, self.no_umask, self.no_eval) = (true, true, true);
+            (self.containall, self.no_init, self.no_umask, self.no_eval) = (true, true, true, true);
             self.writable_tmpfs |= !self.writable && self.overlay.is_empty();
         }
         if self.containall {
             (self.contain, self.pid, self.ipc, self.cleanenv) = (true, true, true, true);
         }
+        self.pid &= !self.no_pid;
         self.nv = (self.nv || self.nvccli) && !self.no_nv;
         self.rocm &= !self.no_rocm;
         self.uts |= self.hostname.is_some();

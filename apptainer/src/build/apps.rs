@@ -88,6 +88,9 @@ fn exports(name: &str) -> String {
         ("ROOT", base.clone()),
         ("BIN", format!("{base}/bin")),
         ("LIB", format!("{base}/lib")),
+        ("ENV", format!("{base}/scif/env/90-environment.sh")),
+        ("LABELS", format!("{base}/scif/labels.json")),
+        ("RUN", format!("{base}/scif/runscript")),
     ];
     parts.iter().map(|(part, path)| format!("export SCIF_APP{part}_{id}=\"{path}\"\n")).collect()
 }

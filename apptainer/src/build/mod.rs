@@ -81,11 +81,15 @@ pub(crate) fn pull(args: Pull) -> Result<u8> {
     if matches!(source, Source::Path(_) | Source::Instance(_)) {
         return Err(Failure::new("pull needs an image in a registry or an archive, such as docker://python:3.13"));
     }
-    let file = file.map_or_else(|| source.file_name().into(), PathBuf::from);
-    let target = args.dir.unwrap_or_default().join(file);
+    let file = args.name.as_ref().or(file).map_or_else(|| source.file_name().into(), PathBuf::from);
+    let folder = || ["PULLDIR", "PULLFOLDER"].into_iter().find_map(crate::settings::variable).map(PathBuf::from);
+    let target = args.dir.or_else(folder).unwrap_or_default().join(file);
     check_target(&target, args.force)?;
     let registry = args.registry.complete();
     if let Source::Oras(name) = &source {
+        if args.sandbox {
+            return Err(Failure::new("--sandbox cannot be used with oras://; pull the file, then use build --sandbox"));
+        }
         let cache = Cache::open()?;
         let platform = platform(args.arch.as_deref())?;
         let blob = registry::wait(async { registry::find(name, &platform, &registry).await?.fetch_sif(&cache).await })?;
@@ -98,14 +102,14 @@ pub(crate) fn pull(args: Pull) -> Result<u8> {
         return Ok(0);
     }
     let builder = Builder {
-        cache: Cache::open()?,
+        cache: Cache::open()?.with_tmpdir(args.tmpdir.as_deref())?,
         registry: &registry,
         platform: platform(args.arch.as_deref())?,
         flags: Vec::new(),
         notest: true,
         force: args.force,
     };
-    builder.build(&text_of(&source)?, &target, false)
+    builder.build(&text_of(&source)?, &target, args.sandbox)
 }
 
 /// Runs `build`.
@@ -133,12 +137,13 @@ pub(crate) fn build(args: Build) -> Result<u8> {
         source => text_of(source)?,
     };
     let mut flags: Vec<String> = args.bind.iter().flat_map(|bind| ["--bind".into(), bind.clone()]).collect();
+    flags.extend(args.mount.iter().flat_map(|mount| ["--mount".into(), mount.clone()]));
     flags.extend(
         [(args.nv, "--nv"), (args.rocm, "--rocm")].iter().filter(|(on, _)| *on).map(|(_, flag)| (*flag).into()),
     );
     let registry = args.registry.complete();
     let builder = Builder {
-        cache: Cache::open()?,
+        cache: Cache::open()?.with_tmpdir(args.tmpdir.as_deref())?,
         registry: &registry,
         platform: platform(args.arch.as_deref())?,
         flags,
@@ -151,15 +156,15 @@ pub(crate) fn build(args: Build) -> Result<u8> {
 /// Returns the text of a definition that only copies a single image.
 fn text_of(source: &Source) -> Result<String> {
     let tagged = |path: &Path, tag: &Option<String>| {
-        let path = std::path::absolute(path)?;
-        Ok::<_, std::io::Error>(tag.iter().fold(path.display().to_string(), |path, tag| format!("{path}:{tag}")))
+        tag.iter().fold(path.display().to_string(), |path, tag| format!("{path}:{tag}"))
     };
     let (kind, from) = match source {
         Source::Docker(name) => ("docker", name.familiar()),
-        Source::DockerArchive(path, tag) => ("docker-archive", tagged(path, tag)?),
-        Source::OciArchive(path, tag) => ("oci-archive", tagged(path, tag)?),
-        Source::Oci(path, tag) => ("oci", tagged(path, tag)?),
-        Source::Path(path) => ("localimage", fs::canonicalize(path)?.display().to_string()),
+        Source::DockerArchive(path, tag) => ("docker-archive", tagged(path, tag)),
+        Source::OciArchive(path, tag) => ("oci-archive", tagged(path, tag)),
+        Source::Oci(path, tag) => ("oci", tagged(path, tag)),
+        // As it was typed: the image keeps this text, and must not tell others about the builder's directories.
+        Source::Path(path) => ("localimage", fs::metadata(path).map(|_| path.display().to_string())?),
         Source::Oras(_) => return Err(Failure::new("an image from oras:// needs no build; use pull")),
         Source::Instance(_) => return Err(Failure::new("an instance cannot be built")),
     };
@@ -363,6 +368,11 @@ impl Builder<'_> {
             fs::remove_file(&written)?;
         }
         labels.extend(metadata::build_labels(&stage.header, &image.architecture));
+        if stage.script("help").is_some() {
+            for name in ["org.label-schema.usage", "org.label-schema.usage.apptainer.runscript.help"] {
+                labels.insert(name.into(), format!("/{}/runscript.help", metadata::DIRECTORY));
+            }
+        }
         for (name, value) in &stage.labels {
             if !self.force && labels.contains_key(name) {
                 say::warning(format!("keeping the existing label {name}; replace it with --force"));

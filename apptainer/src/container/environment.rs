@@ -1,6 +1,7 @@
 //! Determines the environment variables in a container: the image's override the host's, and those from flags override
 //! both.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -56,6 +57,8 @@ pub(crate) struct Request {
     pub app: Option<String>,
     /// Variables that describe the container.
     pub about: Variables,
+    /// Whether the values that were asked for are taken literally.
+    no_eval: bool,
 }
 
 impl Request {
@@ -92,11 +95,13 @@ impl Request {
         if flags.cleanenv {
             host.insert("LANG".into(), "C".into());
         }
+        let text = |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
+        let of_host: Variables = std::env::vars_os().filter_map(text).collect();
         for path in &flags.env_file {
             let text = fs_err::read_to_string(path)?;
-            if !script::follow_file(&text, &mut asked) {
-                return Err(Failure::new(format!("{}: expected lines like NAME=value", path.display())));
-            }
+            let found = script::assigned(&text, &of_host)
+                .ok_or_else(|| Failure::new(format!("{}: expected lines like NAME=value", path.display())))?;
+            asked.extend(found);
         }
         for text in &flags.env {
             asked.extend(assignments(text)?);
@@ -108,7 +113,12 @@ impl Request {
             }
             !is_fixed
         });
-        Ok(Request { host, asked, app: flags.app.clone(), ..Request::default() })
+        Ok(Request { host, asked, app: flags.app.clone(), no_eval: flags.no_eval, ..Request::default() })
+    }
+
+    /// Sets `APPTAINER_NAME`, and the same variable with the older prefix.
+    pub fn describe(&mut self, name: &str, value: &str) {
+        self.about.extend(PREFIXES.map(|prefix| (format!("{prefix}_{name}"), value.to_owned())));
     }
 
     /// Returns the variables for the program. The container's root must have been entered.
@@ -119,6 +129,11 @@ impl Request {
         of_image(&mut variables)?;
         if let Some(name) = &self.app {
             of_app(name, &mut variables)?;
+        }
+        if !self.no_eval {
+            for (name, value) in &mut self.asked {
+                *value = expanded(name, value, &variables)?;
+            }
         }
 
         let libraries = |value: Option<String>| match value.filter(|value| !value.is_empty()) {
@@ -144,6 +159,26 @@ impl Request {
         }
         Ok(variables)
     }
+}
+
+/// Expands a value as a shell in the container does between double quotes, so that `PATH=/opt:$PATH` works.
+fn expanded(name: &str, value: &str, variables: &Variables) -> Result<String> {
+    if !value.contains(['$', '`']) {
+        return Ok(value.to_owned());
+    }
+    let quoted = format!("\"{}\"", value.replace('"', "\\\""));
+    if let Some(value) = script::assigned(&format!("value={quoted}"), variables).and_then(|mut one| one.remove("value"))
+    {
+        return Ok(value);
+    }
+    let mut shell = Command::new("/bin/sh");
+    shell.env_clear().envs(variables).args(["-c", &format!("printf %s {quoted}")]).stdin(Stdio::null());
+    let output = shell.output().ok().filter(|output| output.status.success());
+    output.and_then(|output| String::from_utf8(output.stdout).ok()).ok_or_else(|| {
+        Failure::new(format!(
+            "cannot expand the value of {name} with the image's /bin/sh; use --no-eval to pass it unchanged"
+        ))
+    })
 }
 
 /// Returns whether a variable is always set by the container itself.

@@ -58,7 +58,12 @@ pub(crate) fn own_program() -> Result<Command> {
 pub(crate) fn run(plan: Plan, line: &[OsString]) -> Result<u8> {
     if inside().is_some() {
         namespace::enter_mounts()?;
+        let no_init = plan.no_init;
         return match plan.enter()? {
+            Some(mut program) if no_init => {
+                let error = program.exec();
+                Err(not_started(&program, &error))
+            }
             Some(mut program) => {
                 let child = supervise::start(&mut program).map_err(|error| not_started(&program, &error))?;
                 supervise::supervise(&child)
@@ -103,8 +108,9 @@ pub(crate) fn not_started(program: &Command, error: &std::io::Error) -> Failure 
 /// Changes to the directory in which the program starts.
 pub(crate) fn change_directory(asked: Option<&Path>, host: &Path, home: &Path) -> Result<PathBuf> {
     if let Some(directory) = asked {
-        std::env::set_current_dir(directory).doing(|| format!("cannot start in {}", directory.display()))?;
-        return Ok(directory.to_owned());
+        let directory = Path::new("/").join(directory);
+        std::env::set_current_dir(&directory).doing(|| format!("cannot start in {}", directory.display()))?;
+        return Ok(directory);
     }
     let usual = [host, home, Path::new("/")];
     let found = usual.into_iter().find(|directory| std::env::set_current_dir(directory).is_ok());

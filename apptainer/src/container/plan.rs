@@ -34,6 +34,8 @@ pub(crate) struct Plan {
     /// Whether the caller appears to be root.
     pub as_root: bool,
     pub home: PathBuf,
+    /// Whether the program itself is the first process of a separate PID namespace.
+    pub no_init: bool,
     surface: Surface,
     mounts: Vec<Mount>,
     hostname: Option<String>,
@@ -74,8 +76,14 @@ impl Plan {
             let is_shared = flags.home.is_some() || !(flags.contain || flags.no_home);
             let home_source = home_source.filter(|_| is_shared);
             home_source.iter().for_each(|home| mention_packages(home, &image));
-            let source = home_source.map_or(Source::Empty(0o700), Source::Host);
-            mounts.push(Mount { source, target: home.clone(), read_only: false, optional: flags.home.is_none() });
+            let source = match home_source {
+                Some(path) => Source::Host(path),
+                None if flags.contain && !flags.no_home && flags.workdir.is_some() => scratch(flags, "home")?,
+                None => Source::Empty(0o700),
+            };
+            // With a work directory, the home may lie in its /tmp, where the mount point must then be created.
+            let optional = flags.home.is_none() && !(flags.contain && flags.workdir.is_some());
+            mounts.push(Mount { source, target: home.clone(), read_only: false, optional });
         }
         let apt = as_root && image.join("etc/apt").is_dir();
         if apt {
@@ -95,7 +103,12 @@ impl Plan {
         }
         for directory in &flags.scratch {
             let target = Path::new("/").join(directory);
-            mounts.push(Mount { source: scratch(flags, &target)?, target, read_only: false, optional: false });
+            let relative = target.strip_prefix("/").unwrap_or(&target).to_string_lossy();
+            // Earlier versions kept the files under this name.
+            let flat = relative.replace('/', "_");
+            let is_flat = flags.workdir.as_ref().is_some_and(|workdir| workdir.join(&flat).is_dir());
+            let name = if is_flat && flat != "scratch" { flat } else { format!("scratch/{relative}") };
+            mounts.push(Mount { source: scratch(flags, &name)?, target, read_only: false, optional: false });
         }
         let is_shared = SYSTEM_DIRS.iter().chain(&SHARED).any(|path| Path::new(path) == host_directory);
         if !flags.contain && !without("cwd") && !is_shared {
@@ -105,8 +118,8 @@ impl Plan {
 
         let mut variables = Request::new(flags)?;
         variables.home.clone_from(&home);
-        let bound: Vec<String> =
-            asked.iter().map(|bind| format!("{}:{}", bind.source.display(), bind.target.display())).collect();
+        // Only the targets: a container that is started in this one takes the variable as its own binds.
+        let bound: Vec<String> = asked.iter().map(|bind| bind.target.display().to_string()).collect();
         let full = std::path::absolute(name).unwrap_or_else(|_| name.into());
         let full = if full.exists() { full } else { name.into() };
         let base = full.file_name().unwrap_or(name).to_string_lossy().into_owned();
@@ -119,8 +132,8 @@ impl Plan {
         ];
         // Scripts in images built by Apptainer check this variable.
         about.extend(flags.no_eval.then(|| ("NO_EVAL", "1".to_owned())));
-        for prefix in crate::settings::PREFIXES {
-            variables.about.extend(about.iter().map(|(name, value)| (format!("{prefix}_{name}"), value.clone())));
+        for (name, value) in &about {
+            variables.describe(name, value);
         }
         // Apt cannot switch to another user in a namespace with a single ID.
         variables.about.extend(apt.then(|| ("APT_CONFIG".to_owned(), APT.to_owned())));
@@ -132,6 +145,7 @@ impl Plan {
             separate,
             as_root,
             home,
+            no_init: flags.no_init,
             mounts,
             hostname: flags.hostname.clone(),
             no_umask: flags.no_umask,
@@ -141,6 +155,11 @@ impl Plan {
             action,
             arguments,
         })
+    }
+
+    /// Sets a variable that describes the container, such as `INSTANCE`.
+    pub fn describe(&mut self, name: &str, value: &str) {
+        self.variables.describe(name, value);
     }
 
     /// Enters the container, and returns the program to start there, or `None` if the image has none for this action.
@@ -262,8 +281,8 @@ fn usual(flags: &Flags, account: &Account, image: &Path, home: &Path) -> Vec<Mou
             mounts.push(Mount::usual(Source::Devices(gpu::nodes(flags.nv, flags.rocm)), "/dev"));
         }
         if !without("tmp") {
-            for target in ["/tmp", "/var/tmp"] {
-                let source = scratch(flags, Path::new(target)).unwrap_or(Source::Empty(0o1777));
+            for (target, name) in [("/tmp", "tmp"), ("/var/tmp", "var_tmp")] {
+                let source = scratch(flags, name).unwrap_or(Source::Empty(0o1777));
                 mounts.push(Mount::usual(source, target));
             }
         }
@@ -281,9 +300,8 @@ fn usual(flags: &Flags, account: &Account, image: &Path, home: &Path) -> Vec<Mou
 }
 
 /// Returns a temporary directory: in memory, or below `--workdir`.
-fn scratch(flags: &Flags, target: &Path) -> Result<Source> {
+fn scratch(flags: &Flags, name: &str) -> Result<Source> {
     let Some(workdir) = &flags.workdir else { return Ok(Source::Empty(0o1777)) };
-    let name = target.strip_prefix("/").unwrap_or(target).to_string_lossy().replace('/', "_");
     let directory = on_host(workdir)?.join(name);
     fs_err::create_dir_all(&directory)?;
     Ok(Source::Host(directory))

@@ -279,16 +279,18 @@ fn attach(mount: &Mount, number: usize) -> Result<()> {
     let target = found.below(Path::new(NEW));
     if !found.missing.as_os_str().is_empty() {
         let above = Path::new(NEW).join(&found.existing);
-        // Only change directories that this command has created.
-        if fs::metadata(&above)?.dev() != fs::metadata("/mounts")?.dev() {
-            let (target, above) = (mount.target.display(), shown(&above));
-            return Err(Failure::new(format!(
-                "cannot mount at {target}: it does not exist in {}, which is mounted from the host; create it there \
-                 first",
-                above.display()
-            )));
+        // In a directory of the host, the mount point stays behind, as with Apptainer. Only the user may ask for that.
+        if mount.optional && fs::metadata(&above)?.dev() != fs::metadata("/mounts")?.dev() {
+            return Err(Failure::new(format!("cannot mount at {}: it does not exist", mount.target.display())));
         }
-        points::create(&above, &[(found.missing, mount.is_directory()?)])?;
+        points::create(&above, &[(found.missing, mount.is_directory()?)]).map_err(|_| {
+            Failure::new(format!(
+                "cannot mount at {}: it does not exist, and cannot be created in {}, which is mounted from the host; \
+                 create it there first",
+                mount.target.display(),
+                shown(&above).display()
+            ))
+        })?;
     }
     let own = PathBuf::from(format!("/mounts/{number}"));
     match &mount.source {

@@ -11,23 +11,35 @@ pub(crate) type Variables = BTreeMap<String, String>;
 
 /// Follows a script that only sets variables. Returns false, and leaves the variables in any state, if it does more.
 pub(crate) fn follow(script: &str, variables: &mut Variables) -> bool {
-    let mut reader = Reader { left: script.chars().peekable(), variables, local: Variables::new() };
+    let mut reader = Reader::new(script, variables);
     reader.script().is_some()
 }
 
 /// Reads a file with variables, whether or not it exports them. Returns false if it contains anything else.
 pub(crate) fn follow_file(text: &str, variables: &mut Variables) -> bool {
-    let mut reader = Reader { left: text.chars().peekable(), variables, local: Variables::new() };
+    let mut reader = Reader::new(text, variables);
     let is_read = reader.script().is_some();
     let local = std::mem::take(&mut reader.local);
     variables.extend(local);
     is_read
 }
 
+/// Returns the variables that a file sets, whose values may refer to those in `known`. `None` if it contains anything
+/// else.
+pub(crate) fn assigned(text: &str, known: &Variables) -> Option<Variables> {
+    let mut variables = known.clone();
+    let mut reader = Reader::new(text, &mut variables);
+    reader.script()?;
+    let Reader { local, names, .. } = reader;
+    variables.extend(local);
+    variables.retain(|name, _| names.contains(name));
+    Some(variables)
+}
+
 /// Splits a text into words as a shell does, without expanding anything.
 pub(crate) fn words(text: &str) -> Option<Vec<String>> {
     let mut variables = Variables::new();
-    let mut reader = Reader { left: text.chars().peekable(), variables: &mut variables, local: Variables::new() };
+    let mut reader = Reader::new(text, &mut variables);
     let mut words = Vec::new();
     loop {
         while reader.left.next_if(|c| c.is_whitespace()).is_some() {}
@@ -53,10 +65,16 @@ struct Reader<'a> {
     variables: &'a mut Variables,
     /// Variables that are not exported.
     local: Variables,
+    /// The names of all variables that were assigned.
+    names: Vec<String>,
 }
 
 /// All functions return `None` for unsupported syntax.
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn new(text: &'a str, variables: &'a mut Variables) -> Self {
+        Reader { left: text.chars().peekable(), variables, local: Variables::new(), names: Vec::new() }
+    }
+
     fn script(&mut self) -> Option<()> {
         loop {
             self.blank();
@@ -95,6 +113,7 @@ impl Reader<'_> {
                         None | Some(' ' | '\t' | '\n') => String::new(),
                         Some(_) => self.word(true)?,
                     };
+                    self.names.push(name.clone());
                     let is_exported = exported || self.variables.contains_key(&name);
                     let to = if is_exported { &mut *self.variables } else { &mut self.local };
                     to.insert(name, value);

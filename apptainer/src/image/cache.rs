@@ -56,6 +56,7 @@ pub(crate) struct Entry {
 /// The directory of the cache.
 #[derive(Debug, Clone)]
 pub(crate) struct Cache {
+    tmpdir: Option<PathBuf>,
     root: PathBuf,
 }
 
@@ -73,7 +74,7 @@ impl Cache {
         if let Some(directory) = variable("CACHEDIR") {
             let root = std::path::absolute(directory)?.join("cache");
             fs::create_dir_all(&root).doing(|| "cannot create the cache (APPTAINER_CACHEDIR)".into())?;
-            return Ok(Cache { root });
+            return Ok(Cache { tmpdir: None, root });
         }
         let home = std::env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
         let usual = home.map(|home| home.join(".apptainer/cache"));
@@ -81,7 +82,7 @@ impl Cache {
             match shared_type(&root) {
                 Some(name) => say::verbose(format!("{} is on {name}: images are unpacked in /var/tmp", root.display())),
                 None => match fs::create_dir_all(&root) {
-                    Ok(()) => return Ok(Cache { root }),
+                    Ok(()) => return Ok(Cache { tmpdir: None, root }),
                     Err(error) => say::verbose(format!("{error}: images are unpacked in /var/tmp")),
                 },
             }
@@ -103,7 +104,7 @@ impl Cache {
                 root.display()
             )));
         }
-        Ok(Cache { root })
+        Ok(Cache { tmpdir: None, root })
     }
 
     /// Returns the directory for downloaded layers.
@@ -126,9 +127,14 @@ impl Cache {
         lock(&self.blobs().join("lock"), FlockOperation::LockExclusive, "downloads images")
     }
 
+    /// Sets the directory for temporary files, as `--tmpdir` does.
+    pub fn with_tmpdir(self, tmpdir: Option<&Path>) -> Result<Cache> {
+        Ok(Cache { tmpdir: tmpdir.map(std::path::absolute).transpose()?, ..self })
+    }
+
     /// Creates a directory that is removed with the returned value, for files during a build.
     pub fn temporary(&self) -> Result<Temporary> {
-        let asked = variable("TMPDIR").map(PathBuf::from);
+        let asked = self.tmpdir.clone().or_else(|| variable("TMPDIR").map(PathBuf::from));
         // A batch job's directory is removed with the job.
         let of_job = ["SLURM_JOB_ID", "PBS_JOBID", "LSB_JOBID"].iter().any(|name| std::env::var_os(name).is_some());
         let directory = asked.or_else(|| std::env::var_os("TMPDIR").filter(|_| of_job).map(PathBuf::from));

@@ -41,8 +41,8 @@ const ACTIONS: [(&str, &str); 5] = [
     ("exec", "exec \"$@\""),
     ("run", "exec /.singularity.d/runscript \"$@\""),
     ("shell", "exec /bin/sh \"$@\""),
-    ("start", "exec /.singularity.d/startscript \"$@\""),
-    ("test", "exec /.singularity.d/test \"$@\""),
+    ("start", "[ ! -x /.singularity.d/startscript ] || exec /.singularity.d/startscript \"$@\""),
+    ("test", "[ ! -x /.singularity.d/test ] || exec /.singularity.d/test \"$@\""),
 ];
 /// Sets defaults. Other implementations apply the user's variables after this script.
 const BASE: &str = "#!/bin/sh\n\
