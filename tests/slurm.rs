@@ -94,6 +94,28 @@ fn a_script_gets_the_variables_of_the_shell_and_the_programs_of_the_machine() {
 }
 
 #[test]
+fn steps_name_their_container_as_for_pyxis() {
+    let host = Host::new();
+    host.busybox();
+    host.hoist(&["tag", "busybox", "registry.example/lab/tool:1"]).ok();
+    host.write("input/file", "content\n");
+    let text = "#!/bin/sh\n#SBATCH -n2\nIMAGE=\"registry.example#lab/tool:${TAG}\"\n\
+        srun --container-image=\"$IMAGE\" \\\n  --container-mounts $PWD/input:/data:ro --container-workdir=/data cat file\n\
+        other=$(echo busybox)\nsrun --container-image=$other true || echo refused\n\
+        srun --container-mounts=/$SLURM_JOB_ID true || echo refused\n";
+    let path = host.write("steps.sh", text).display().to_string();
+    run(host.command(&slurm_link(&host, "sbatch")).env("TAG", "1").args(["--wait", "-oout", "-eerr", &path])).ok();
+    let read = |name: &str| fs::read_to_string(host.path().join(name)).unwrap();
+    assert_eq!(read("out"), "content\ncontent\nrefused\nrefused\n", "{}", read("err"));
+    assert!(read("err").contains("whose image is registry.example/lab/tool:1"), "{}", read("err"));
+    assert!(read("err").contains("/1 was not known when the job was submitted"), "{}", read("err"));
+    // Outside of a job.
+    let mount = format!("--container-mounts={}/input:/data", host.path().display());
+    let image = "--container-image=registry.example#lab/tool:1";
+    assert_eq!(slurm(&host, "srun", &[image, &mount, "--container-workdir=/data", "cat", "file"]).ok(), "content\n");
+}
+
+#[test]
 fn output_files_are_where_and_whose_people_expect_them() {
     let host = Host::new();
     host.busybox();

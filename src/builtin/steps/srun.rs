@@ -23,6 +23,9 @@ const WITH_VALUE: &[(&str, &str)] = &[
     ("", "export"),
     ("", "open-mode"),
     ("", "gpus-per-task"),
+    ("", "container-image"),
+    ("", "container-mounts"),
+    ("", "container-workdir"),
 ];
 /// Options with a value that have no effect inside a job's container, as the job's resources are fixed.
 const WITH_VALUE_ADVICE: &[(&str, &str)] = &[
@@ -73,7 +76,8 @@ const WITH_VALUE_ADVICE: &[(&str, &str)] = &[
     ("", "task-prolog"),
     ("", "wckey"),
     ("", "container-name"),
-    ("", "container-workdir"),
+    // A step has all variables of the script.
+    ("", "container-env"),
 ];
 /// Options that need no value; long ones accept one after `=`, such as `--kill-on-bad-exit=1`.
 const WITHOUT_VALUE: &[(&str, &str)] = &[
@@ -97,6 +101,7 @@ const WITHOUT_VALUE: &[(&str, &str)] = &[
     ("", "container-mount-home"),
     ("", "container-writable"),
     ("", "container-remap-root"),
+    ("", "no-container-entrypoint"),
 ];
 
 /// The options of the command line.
@@ -167,7 +172,7 @@ impl Options {
             let known = find(WITH_VALUE, &name);
             if known.is_none() && find(WITH_VALUE_ADVICE, &name).is_none() {
                 let hint = if name.starts_with("container-") {
-                    ": a job has a single container; set its image and mounts in the script's #SBATCH lines"
+                    ": a job has a single container; set its options in the script's #SBATCH lines"
                 } else {
                     ""
                 };
@@ -200,7 +205,9 @@ impl Options {
             "input" if value == "none" => self.input = Some("/dev/null".into()),
             "input" if value == "all" => {}
             "input" => self.input = Some(value.into()),
-            "chdir" => self.dir = Some(value.into()),
+            "chdir" | "container-workdir" => self.dir = Some(value.into()),
+            "container-image" => check_image(value)?,
+            "container-mounts" => check_mounts(value)?,
             "nodelist" => self.on = Some(hosts(value)?),
             "relative" => self.relative = value.parse().map_err(|_| format!("invalid --relative {value:?}"))?,
             "export" => self.export = Some(value.to_owned()),
@@ -212,6 +219,31 @@ impl Options {
             _ => {}
         }
         Ok(())
+    }
+}
+
+/// Checks that a step asks for the image that the job runs in.
+fn check_image(asked: &str) -> Result<(), String> {
+    let own = variable("HOIST_JOB_IMAGE").unwrap_or_default();
+    let name = asked.strip_prefix("docker://").unwrap_or(asked).replacen('#', "/", 1);
+    if name.trim_end_matches(":latest") == own.trim_end_matches(":latest") {
+        return Ok(());
+    }
+    Err(format!(
+        "--container-image={asked}: all steps run in the job's container, whose image is {own}; submit another job, \
+         with #SBATCH --container-image={asked}"
+    ))
+}
+
+/// Checks that the job has the mounts that a step asks for.
+fn check_mounts(asked: &str) -> Result<(), String> {
+    let own = variable("HOIST_JOB_MOUNTS").unwrap_or_default();
+    match asked.split(',').find(|mount| !mount.is_empty() && !own.split(',').any(|known| known == *mount)) {
+        None => Ok(()),
+        Some(mount) => Err(format!(
+            "--container-mounts: {mount} was not known when the job was submitted, and a step cannot add a mount; \
+             submit the job with --container-mounts={mount}"
+        )),
     }
 }
 

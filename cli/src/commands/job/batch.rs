@@ -103,6 +103,11 @@ pub fn prepare(
     command.extend(["--".to_owned(), target.clone()]);
     command.extend(arguments);
     let mut env = variables(&slurm, place, &here);
+    if slurm.is_any {
+        // `srun` checks that a step asks for no other container than the job has.
+        env.push(format!("HOIST_JOB_IMAGE={}", flags.job.image.as_deref().unwrap_or_default()));
+        env.push(format!("HOIST_JOB_MOUNTS={}", slurm.mounts.join(",")));
+    }
     if slurm.mounts_home
         && let Some(home) = place.around.var("HOME")
     {

@@ -93,6 +93,7 @@ pub fn of_script(
         always_writes: is_sbatch,
     };
     let of_slurm = script.slurm.partition.clone();
+    flags.job.image = Some(image.clone());
     let (batch, command) = batch::prepare(script, &mut flags, arguments, &place)?;
     flags.words = [vec![image], command].concat();
     Ok(Resolved { flags, batch: Some(batch), of_slurm, of_service: None })

@@ -18,6 +18,7 @@ mod script;
 mod service;
 mod show;
 pub mod slurm;
+mod steps;
 mod submit;
 mod together;
 mod usage;

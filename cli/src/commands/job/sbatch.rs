@@ -40,6 +40,8 @@ pub struct Sbatch {
     pub warns_script: bool,
     pub once: bool,
     pub mounts_home: bool,
+    /// The values of `--container-mounts`, one for each mount.
+    pub mounts: Vec<String>,
     /// Whether the script gets only the variables that are listed, and no others of the submitting shell.
     pub exports_listed: bool,
     /// Options for `sbatch` itself.
@@ -209,6 +211,7 @@ impl Sbatch {
             "container-mounts" => {
                 for mount in value.split(',').filter(|mount| !mount.is_empty()) {
                     self.flags.push(format!("--mount={}", pyxis::mount(mount)?));
+                    self.mounts.push(mount.to_owned());
                 }
             }
             "container-env" => self.export(value),

@@ -3,10 +3,11 @@
 
 use clap::Parser;
 
-use super::sbatch::Sbatch;
+use super::{sbatch::Sbatch, steps};
 use crate::{
     args::{job::SubmitFlags, merge::Over},
     failure::Failure,
+    spec::Surroundings,
 };
 
 #[derive(Debug, Parser)]
@@ -86,6 +87,9 @@ pub fn read(name: &str, bytes: Vec<u8>, typed: &[String]) -> Result<Script, Fail
     if !typed.is_empty() {
         slurm.take(typed).map_err(Failure::usage)?;
     }
+    let has_image = [&slurm.flags, &words].into_iter().flatten().any(|flag| flag.split('=').next() == Some("--image"));
+    steps::adopt(&text, has_image, &mut slurm, &Surroundings::real())
+        .map_err(|error| Failure::usage(format!("{name}: {error}")))?;
     slurm.finish().map_err(|error| Failure::usage(format!("{name}: {error}")))?;
     let mut flags = parse(name, &slurm.flags)?;
     flags.over(parse(name, &words)?);
