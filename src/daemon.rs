@@ -82,10 +82,14 @@ fn start(flags: DaemonFlags, ready: &mut Ready) -> Result<(), DaemonError> {
     let runtime = threads("hoist")?;
     // Requests have their own threads, so that no heartbeat waits for a list of a thousand containers.
     let requests = threads("requests")?;
-    let result = runtime.block_on(serve(flags, &settings, &roots, ready, requests.handle()));
+    let job = job::Job::find().map_err(DaemonError::Runtime)?;
+    let result = runtime.block_on(serve(flags, &settings, &roots, ready, job.as_ref(), requests.handle()));
     // Do not let unfinished blocking work, such as a hash or a copy, delay the exit.
     for runtime in [requests, runtime] {
         runtime.shutdown_timeout(std::time::Duration::from_secs(1));
+    }
+    if result.is_ok() && job.is_some_and(|job| job.is_over()) {
+        job::remove_temporary_roots();
     }
     result
 }
@@ -135,12 +139,13 @@ async fn serve(
     settings: &DaemonSettings,
     roots: &roots::Roots,
     ready: &mut Ready,
+    job: Option<&job::Job>,
     requests: &tokio::runtime::Handle,
 ) -> Result<(), DaemonError> {
     let hangups = Arc::new(tokio::sync::Notify::new());
-    let stop = signals::stop_token(hangups.clone())?;
-    let job = job::Job::find();
-    if let Some(job) = &job {
+    // A batch system sends SIGTERM to all processes of a job, whose containers then have time to save their work.
+    let stop = signals::stop_token(hangups.clone(), job.is_some() && ready.is_awaited())?;
+    if let Some(job) = job {
         job.watch(stop.clone()).map_err(DaemonError::Runtime)?;
     }
     // Bind first: a client that connects early then waits instead of being refused.
@@ -168,7 +173,7 @@ async fn serve(
     ready.ready();
     service::tell("READY=1");
     tracing::info!(run_root = %roots.run.display(), data_root = %roots.data.display(), "the daemon is ready");
-    let result = rooms.run_until(stop.clone(), &roots.run, job.as_ref()).await;
+    let result = rooms.run_until(stop.clone(), &roots.run, job).await;
     reloading.abort();
     measuring.abort();
     giving_back.abort();

@@ -1,6 +1,10 @@
 //! Containers, networks and builds of ordinary users, who exist only in these tests.
 #![allow(clippy::unwrap_used)] // a failure in a helper must fail the test
 
+#[path = "rootless/batch.rs"]
+mod batch;
+#[path = "rootless/corpus.rs"]
+mod corpus;
 mod support;
 
 use std::{

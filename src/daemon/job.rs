@@ -2,8 +2,12 @@
 //! daemon watches for the job's end itself.
 
 use std::{
-    os::{fd::OwnedFd, unix::fs::MetadataExt},
-    path::PathBuf,
+    os::{
+        fd::OwnedFd,
+        unix::{fs::MetadataExt, process::CommandExt},
+    },
+    path::{Path, PathBuf},
+    process::Command,
 };
 
 use rustix::{
@@ -15,24 +19,26 @@ use tokio_util::sync::CancellationToken;
 
 use super::own;
 
-/// The topmost process of the job, such as the batch script's shell.
+/// Names the job's process for a daemon that is no longer its descendant.
+const PROCESS: &str = "HOIST_JOB_PROCESS";
+
+/// The process that ends with the job: the batch script's shell, or the one that runs the tasks of Slurm's step.
 #[derive(Debug)]
 pub struct Job(OwnedFd);
 
 impl Job {
-    /// Finds the job among the ancestors of this process, which still exist while the command that has started the
-    /// daemon waits for it. The batch system's own process above them belongs to root.
-    pub fn find() -> Option<Self> {
+    /// Returns the job of this daemon, if it is an ordinary user's in one.
+    ///
+    /// # Errors
+    /// If the job for which the daemon was started has ended meanwhile.
+    pub fn find() -> std::io::Result<Option<Self>> {
+        let open = |pid| pidfd_open(pid, PidfdFlags::empty()).map(Self);
         if !own::is_users() || !hoist_toolbox::user_roots::is_in_job() {
-            return None;
+            return Ok(None);
         }
-        let mut top = None;
-        let mut next = getppid();
-        while let Some(pid) = next.filter(|pid| !pid.is_init() && is_users(*pid)) {
-            top = Some(pid);
-            next = parent(pid);
-        }
-        pidfd_open(top?, PidfdFlags::empty()).ok().map(Self)
+        let Ok(told) = std::env::var(PROCESS) else { return Ok(last_process().and_then(|pid| open(pid).ok())) };
+        let job = told.parse().ok().and_then(Pid::from_raw).and_then(|pid| open(pid).ok());
+        job.map(Some).ok_or_else(|| std::io::Error::other("the batch job has ended"))
     }
 
     pub fn is_over(&self) -> bool {
@@ -50,6 +56,60 @@ impl Job {
             }
         });
         Ok(())
+    }
+}
+
+/// Finds the job among the ancestors of this process, which still exist while the command that has started the daemon
+/// waits for it. The batch system's own process above them belongs to root.
+fn last_process() -> Option<Pid> {
+    let mut top = None;
+    let mut next = getppid();
+    while let Some(pid) = next.filter(|pid| !pid.is_init() && is_users(*pid)) {
+        top = Some(pid);
+        next = parent(pid);
+    }
+    // A step has several tasks, and the one that has started the daemon may end first.
+    let is_task = std::env::var_os("SLURM_STEP_ID").is_some()
+        && std::env::var("SLURM_TASK_PID").ok() == top.map(|pid| pid.as_raw_nonzero().to_string());
+    next.filter(|pid| is_task && !pid.is_init()).or(top)
+}
+
+/// Continues as `daemon`, and returns only on failure. A daemon that a command has started for a job continues in a new
+/// process without a parent: a batch system that kills a job's descendants would otherwise kill it, but miss the
+/// containers, and nothing would be left to stop them.
+#[allow(clippy::exit)] // the new process takes over, as it would with execve(2)
+pub fn continue_as(mut daemon: Command) -> std::io::Error {
+    if std::env::var_os(hoist_cli::client::TEMPORARY_ROOTS).is_none() {
+        return daemon.exec();
+    }
+    let job = last_process().map_or(0, |pid| pid.as_raw_nonzero().get());
+    match daemon.env(PROCESS, job.to_string()).spawn() {
+        Ok(_) => std::process::exit(0),
+        Err(error) => error,
+    }
+}
+
+/// Removes the roots that were made for a job, which has ended.
+pub fn remove_temporary_roots() {
+    let roots = std::env::var_os(hoist_cli::client::TEMPORARY_ROOTS).unwrap_or_default();
+    for root in std::env::split_paths(&roots).filter_map(|root| root.canonicalize().ok()) {
+        // A volume may show a directory of the user, whose files must stay.
+        let removed = unmount_below(&root).and_then(|()| fs_err::remove_dir_all(&root));
+        if let Err(error) = removed {
+            tracing::warn!(root = %root.display(), "cannot remove the job's files: {error}");
+        }
+    }
+}
+
+fn unmount_below(root: &Path) -> std::io::Result<()> {
+    let unescaped = |point: &str| {
+        PathBuf::from(point.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\"))
+    };
+    loop {
+        let table = fs_err::read_to_string("/proc/self/mountinfo")?;
+        let mut points = table.lines().rev().filter_map(|line| line.split(' ').nth(4)).map(unescaped);
+        let Some(point) = points.find(|point| point.starts_with(root)) else { return Ok(()) };
+        rustix::mount::unmount(&point, rustix::mount::UnmountFlags::DETACH)?;
     }
 }
 

@@ -1,12 +1,12 @@
 //! The daemon of an ordinary user. It works like root's, in a user namespace in which the user is root.
 
-use std::{net::IpAddr, os::unix::process::CommandExt, process::Command};
+use std::{net::IpAddr, process::Command};
 
 use hoist_cli::DaemonFlags;
 use hoist_runtime::rootless::{self, IDS_FILE, Mapping};
 use hoist_toolbox::{Replace, ids::Ids, user_roots};
 
-use super::{DaemonError, file};
+use super::{DaemonError, file, job};
 
 /// Set for a daemon that runs in such a namespace: describes its user ids.
 const VARIABLE: &str = "HOIST_ROOTLESS";
@@ -44,7 +44,7 @@ pub fn enter(flags: &DaemonFlags) -> Result<(), DaemonError> {
     let mut again = Command::new(program);
     again.args(std::env::args_os().skip(1)).env(VARIABLE, told);
     again.env("HOIST_DATA_ROOT", &settings.data_root).env("HOIST_RUN_ROOT", &settings.run_root);
-    Err(DaemonError::Runtime(again.exec()))
+    Err(DaemonError::Runtime(job::continue_as(again)))
 }
 
 /// Completes the environment of a daemon in a namespace with a single id. Must be called before other threads exist.

@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::DaemonError;
 
-/// Returns a token that is cancelled by SIGTERM, SIGINT or SIGQUIT. SIGHUP notifies `hangups`.
-pub fn stop_token(hangups: Arc<Notify>) -> Result<CancellationToken, DaemonError> {
+/// Returns a token that is cancelled by SIGINT, SIGQUIT and, unless `ignores_term`, SIGTERM. SIGHUP notifies `hangups`.
+pub fn stop_token(hangups: Arc<Notify>, ignores_term: bool) -> Result<CancellationToken, DaemonError> {
     let token = CancellationToken::new();
     let mut terminate = signal(SignalKind::terminate()).map_err(DaemonError::Runtime)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(DaemonError::Runtime)?;
@@ -21,7 +21,7 @@ pub fn stop_token(hangups: Arc<Notify>) -> Result<CancellationToken, DaemonError
     tokio::spawn(async move {
         loop {
             tokio::select! {
-                _ = terminate.recv() => break,
+                _ = terminate.recv(), if !ignores_term => break,
                 _ = interrupt.recv() => break,
                 _ = quit.recv() => break,
                 // This signal also arrives when the terminal is closed in which the daemon was started; the daemon

@@ -17,7 +17,7 @@ use fs_err::os::unix::fs::OpenOptionsExt;
 
 use hoist_toolbox::{instance::DATA_ROOT, user_roots};
 
-use super::{ClientError, connect::FOR_EVERYONE, unit};
+use super::{ClientError, connect::FOR_EVERYONE, job, unit};
 
 /// The run root of the daemon's unit.
 pub const RUN_ROOT: &str = "/run/hoist";
@@ -42,12 +42,26 @@ impl Autostart {
             return chosen;
         }
         if run_root == Path::new(RUN_ROOT) {
-            chosen.run_root = user_roots::run_root();
+            chosen.run_root = job::run_root();
         }
         if data_root == Path::new(DATA_ROOT) {
             chosen.data_root = user_roots::data_root().path;
         }
         chosen
+    }
+
+    /// Returns whether this is an ordinary user's daemon for the batch job that the command runs in.
+    pub fn is_of_job(&self) -> bool {
+        !rustix::process::geteuid().is_root() && job::is_of_job(&self.run_root)
+    }
+
+    /// Returns the settings of a daemon with the user's images, if this one is a job's that has begun without them: the
+    /// daemon that uses them now, or a new one for this job. The lock keeps the job's other tasks waiting.
+    pub fn with_usual_images(&self) -> Option<(Self, fs_err::File)> {
+        let is_temporary = self.is_of_job() && lock_holder(&self.data_root) != lock_holder(&self.run_root);
+        let turn = is_temporary.then(|| job::take_turn(&self.run_root, "images.lock").ok()).flatten()?;
+        let run_root = job::settled_user_of(&self.data_root).unwrap_or_else(|| self.run_root.join("images"));
+        Some((Self { run_root, ..self.clone() }, turn))
     }
 
     /// Starts the daemon: as its unit if that is installed and has the same settings, otherwise as a separate
@@ -70,14 +84,36 @@ impl Autostart {
             drop(child);
             Ok(answer)
         };
+        let is_users = !rustix::process::geteuid().is_root();
+        let turn = is_users.then(|| job::take_turn(&self.run_root, "start.lock"));
+        let _turn = turn.transpose().map_err(|err| fail(err.to_string()))?;
+        if is_users && UnixStream::connect(self.run_root.join("hoist.sock")).is_ok() {
+            return Ok(());
+        }
         let mut answer = start(&self.data_root)?;
         // The other daemon may be that of a login or of another job.
-        if answer.trim() == "already"
-            && self.data_root == user_roots::data_root().path
-            && lock_holder(&self.data_root) != lock_holder(&self.run_root)
-            && let Some(other) = user_roots::data_root_of_job()
-        {
-            answer = start(&other)?;
+        let mut other = None;
+        for _ in 0..3 {
+            if is_users && answer.trim() == "already" && other.is_none() {
+                other = job::settled_user_of(&self.data_root);
+                if other.is_none() {
+                    answer = start(&self.data_root)?;
+                }
+            }
+        }
+        if is_users && answer.trim() == "already" && lock_holder(&self.data_root) != lock_holder(&self.run_root) {
+            match (job::data_root().filter(|_| self.data_root == user_roots::data_root().path), other) {
+                (Some(temporary), _) => answer = start(&temporary)?,
+                (None, Some(other)) => {
+                    return Err(fail(format!(
+                        "another daemon of yours, such as that of a batch job, is using {}; wait until it ends, or use \
+                         it with -H unix://{}/hoist.sock",
+                        self.data_root.display(),
+                        other.display()
+                    )));
+                }
+                (None, None) => {}
+            }
         }
         match answer.trim() {
             "ready" | "already" => Ok(()),
@@ -101,7 +137,8 @@ impl Autostart {
         let (reader, writer): (OwnedFd, OwnedFd) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::empty())?;
         rustix::io::fcntl_setfd(&reader, rustix::io::FdFlags::CLOEXEC)?;
         let program = std::env::current_exe()?;
-        let child = Command::new(program)
+        let mut command = Command::new(program);
+        command
             .arg("daemon")
             .arg("--ready-fd")
             .arg(writer.as_raw_fd().to_string())
@@ -113,8 +150,20 @@ impl Autostart {
             .current_dir("/")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()?;
+            .stderr(log);
+        let child = if self.is_of_job() {
+            let data_root = job::data_root().filter(|temporary| temporary == data_root);
+            let roots = std::env::join_paths(data_root.iter().chain([&self.run_root])).map_err(io::Error::other)?;
+            command.env(job::TEMPORARY_ROOTS, roots);
+            // In another thread, so that this one keeps its own processors.
+            let spawn = || {
+                job::use_processors_of_step();
+                command.spawn()
+            };
+            std::thread::scope(|scope| scope.spawn(spawn).join()).expect("starting a process does not panic")?
+        } else {
+            command.spawn()?
+        };
         // Now only the daemon has the writing end, so that the pipe ends with the daemon.
         drop(writer);
         Ok((File::from(reader), child))

@@ -81,6 +81,11 @@ impl Client {
         self.stale.load(Ordering::Relaxed)
     }
 
+    /// Returns the settings with which the client starts its daemon, if it does.
+    pub fn autostart(&self) -> Option<&Autostart> {
+        self.autostart.as_ref()
+    }
+
     pub fn host(&self) -> &Host {
         &self.host
     }

@@ -2,7 +2,8 @@
 //!
 //! [`host`] determines which daemon to use. [`connect`] connects to it, [`ssh`] on another machine, and [`autostart`]
 //! starts it if none is running. [`early`] lets an answer be read that arrives before the request was sent. [`request`]
-//! builds requests and reads answers; [`lines`] reads streams of JSON values.
+//! builds requests and reads answers; [`lines`] reads streams of JSON values. [`job`] chooses among the daemons of
+//! batch jobs.
 
 mod autostart;
 mod connect;
@@ -10,6 +11,7 @@ mod early;
 mod encode;
 mod error;
 mod host;
+mod job;
 mod lines;
 mod request;
 mod ssh;
@@ -21,6 +23,7 @@ pub use connect::Client;
 pub use encode::{filters, path_segment};
 pub use error::ClientError;
 pub use host::Host;
+pub use job::TEMPORARY_ROOTS;
 pub use lines::JsonLines;
 pub use request::{Request, Upgraded, file_body, reader_body};
 pub use tls::TlsFiles;

@@ -11,7 +11,10 @@ use crate::{
     Context, Exit, Outcome,
     args::create::{CreateArgs, CreateFlags, PullWhen},
     client::Host,
-    commands::{container::hints, image::pull},
+    commands::{
+        container::{hints, in_job},
+        image::pull,
+    },
     failure::Failure,
     progress::Mode,
     spec::{self, Surroundings},
@@ -32,7 +35,8 @@ pub fn here_only(cx: &Context, flags: &CreateFlags) -> Result<(), Failure> {
 pub async fn run(cx: &Context, args: CreateArgs) -> Outcome {
     let flags = &args.create;
     here_only(cx, flags)?;
-    let config = spec::container(flags, &Surroundings::real())?;
+    let mut config = spec::container(flags, &Surroundings::real())?;
+    in_job::adapt(cx, &mut config, flags.lifecycle.pull).await?;
     let mut cid_file = CidFile::claim(flags.lifecycle.cidfile.as_deref())?;
     let platform = flags.lifecycle.platform.as_deref();
     let mode = if flags.lifecycle.quiet { Mode::Quiet } else { Mode::Auto };

@@ -9,6 +9,7 @@ pub mod diff;
 pub mod exec;
 pub mod export;
 pub mod hints;
+mod in_job;
 pub mod inspect;
 pub mod kill;
 pub mod logs;

@@ -9,7 +9,7 @@ use crate::{
     client::Upgraded,
     commands::container::{
         create::{CidFile, here_only},
-        hints,
+        hints, in_job,
     },
     credentials,
     failure::Failure,
@@ -23,6 +23,7 @@ pub async fn run(cx: &Context, args: RunArgs) -> Outcome {
     let flags = &args.create;
     here_only(cx, flags)?;
     let mut config = spec::container(flags, &Surroundings::real())?;
+    in_job::adapt(cx, &mut config, flags.lifecycle.pull).await?;
     let detach_keys = DetachKeys::parse(args.detach_keys.as_deref())?;
     if args.detach {
         if !flags.process.attach.is_empty() {

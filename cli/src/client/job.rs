@@ -1,0 +1,112 @@
+//! The daemons of an ordinary user's batch jobs.
+//!
+//! A daemon has the processors and devices of the process that starts it, and the batch system ends it with that
+//! process's job or step. So a step uses the daemon of its batch script, which lives longer, or else starts its own.
+
+use std::{
+    ffi::OsString,
+    os::unix::net::UnixStream,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use fs_err::os::unix::fs::OpenOptionsExt;
+use hoist_toolbox::user_roots;
+use rustix::thread::{CpuSet, sched_setaffinity};
+
+/// Tells a daemon which of its roots to remove when its job ends, as a list of paths.
+pub const TEMPORARY_ROOTS: &str = "HOIST_TEMPORARY_ROOTS";
+/// The time that a daemon may take to start, or to stop its containers.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Appends the number of Slurm's step, if this process is in one.
+fn of_step(root: PathBuf) -> PathBuf {
+    let step = std::env::var("SLURM_STEP_ID").ok().and_then(|step| step.parse::<u32>().ok());
+    let mut root = OsString::from(root);
+    // Numbers at the end of the range stand for the batch script and the like.
+    if let Some(step) = step.filter(|step| *step < 0xffff_fff0 && user_roots::is_in_job()) {
+        root.push(format!(".{step}"));
+    }
+    root.into()
+}
+
+fn answers(run_root: &Path) -> bool {
+    UnixStream::connect(run_root.join("hoist.sock")).is_ok()
+}
+
+/// Returns the run root of the user's daemon for this login, job or step.
+pub(super) fn run_root() -> PathBuf {
+    let usual = user_roots::run_root();
+    let own = of_step(usual.clone());
+    if own != usual && !answers(&own) && answers(&usual) { usual } else { own }
+}
+
+/// Returns whether a run root is one that was made for this job or its steps.
+pub(super) fn is_of_job(run_root: &Path) -> bool {
+    let usual = user_roots::run_root();
+    user_roots::is_in_job() && (run_root.starts_with(&usual) || run_root.starts_with(of_step(usual)))
+}
+
+/// Returns the data root for a job or step while another daemon has the usual one.
+pub(super) fn data_root() -> Option<PathBuf> {
+    user_roots::data_root_of_job().map(of_step)
+}
+
+/// Takes a lock with which the tasks of a step, which all start at the same moment, take turns.
+pub(super) fn take_turn(run_root: &Path, name: &str) -> std::io::Result<fs_err::File> {
+    user_roots::make_private(run_root)?;
+    let file = fs_err::OpenOptions::new().append(true).create(true).mode(0o600).open(run_root.join(name))?;
+    file.file().lock()?;
+    Ok(file)
+}
+
+/// Returns the run root of the user's daemon that has a data root, if there is one.
+pub(super) fn user_of(data_root: &Path) -> Option<PathBuf> {
+    let pid: u32 = std::fs::read_to_string(data_root.join("daemon.lock")).ok()?.trim().parse().ok()?;
+    let variables = std::fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let value = variables.split(|byte| *byte == 0).find_map(|pair| pair.strip_prefix(b"HOIST_RUN_ROOT="))?;
+    Some(String::from_utf8_lossy(value).into_owned().into())
+}
+
+/// Waits while the daemon that has a data root starts or stops, as that of the previous step does. Returns its run root
+/// if it answers then.
+pub(super) fn settled_user_of(data_root: &Path) -> Option<PathBuf> {
+    let begin = Instant::now();
+    loop {
+        let run_root = user_of(data_root)?;
+        if answers(&run_root) || begin.elapsed() > PATIENCE {
+            return Some(run_root);
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Lets this thread use the processors of all tasks of its step on this node. Slurm binds each task to its own, and a
+/// daemon that inherits those would crowd the containers of all tasks on them.
+pub(super) fn use_processors_of_step() {
+    let is_mask = std::env::var("SLURM_CPU_BIND_TYPE").is_ok_and(|kind| kind.starts_with("mask_cpu"));
+    let Some(masks) = std::env::var("SLURM_CPU_BIND_LIST").ok().filter(|_| is_mask) else { return };
+    let mut set = CpuSet::new();
+    processors(&masks).into_iter().filter(|cpu| *cpu < CpuSet::MAX_CPU).for_each(|cpu| set.set(cpu));
+    // On failure the thread keeps the processors that it has.
+    let _ = sched_setaffinity(None, &set);
+}
+
+/// Returns the processors in masks such as `0x3,0x30`.
+fn processors(masks: &str) -> Vec<usize> {
+    let digits = masks.split(',').flat_map(|mask| {
+        let mask = mask.split('*').next().unwrap_or(mask);
+        mask.trim_start_matches("0x").chars().rev().map_while(|digit| digit.to_digit(16)).enumerate()
+    });
+    digits
+        .flat_map(|(at, digit)| (0..4).filter(move |bit| digit >> bit & 1 == 1).map(move |bit| at * 4 + bit))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn masks_of_any_length_are_read() {
+        assert_eq!(super::processors("0x03,0x0A0*2,0x100000000000000000"), [0, 1, 5, 7, 68]);
+    }
+}
