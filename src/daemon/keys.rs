@@ -63,6 +63,7 @@ pub const UNDERSTOOD: &[&str] = &[
     "registry-mirrors",
     "runtimes",
     "seccomp-profile",
+    "selinux-enabled",
     "swarm-default-advertise-addr",
     "tlscacert",
     "tlscert",
@@ -76,7 +77,6 @@ const FIXED: &[(&str, &str)] = &[
     ("iptables", "true"),
     ("ip6tables", "true"),
     ("ip-forward", "true"),
-    ("selinux-enabled", "false"),
     ("storage-driver", "\"overlay2\""),
     ("firewall-backend", "\"nftables\""),
 ];

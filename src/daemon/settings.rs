@@ -69,6 +69,7 @@ pub struct DaemonSettings {
     pub default_shm_size: Option<Size>,
     pub init: bool,
     pub no_new_privileges: bool,
+    pub selinux_enabled: bool,
     pub cgroup_parent: Option<String>,
     pub exec_opts: Vec<String>,
     pub default_ipc_mode: Option<String>,
@@ -346,6 +347,7 @@ impl DaemonSettings {
             seccomp: self.seccomp()?,
             host_gateway: self.host_gateway_ip.into_iter().chain(self.host_gateway_ips.iter().copied()).collect(),
             no_new_privileges: self.no_new_privileges,
+            selinux: self.selinux_enabled,
         })
     }
 }

@@ -23,6 +23,8 @@ pub struct ContainerDefaults {
     /// `private` or `host`.
     pub cgroup_namespace: Option<NamespaceMode>,
     pub seccomp: SeccompChoice,
+    /// Whether new containers get SELinux labels, if the machine has SELinux.
+    pub selinux: bool,
     /// The addresses of `host-gateway`; if empty, the gateway of the container's network is used.
     pub host_gateway: Vec<IpAddr>,
 }

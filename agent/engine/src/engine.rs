@@ -28,6 +28,7 @@ use crate::metrics::{Action, Metrics};
 use crate::model::*;
 use crate::runtimes::Runtimes;
 use crate::secrets::Secrets;
+use crate::selinux::Selinux;
 use crate::streams::{Attached, LogStream};
 use crate::wide::WideNetworks;
 use crate::{EngineError, Result};
@@ -45,7 +46,7 @@ impl Engine {
     /// very beginning of `main`.
     ///
     /// # Errors
-    /// If the root directories cannot be used.
+    /// If the root directories cannot be used, or SELinux labels are wanted and the policy has none for containers.
     #[hoist_toolbox::boxed]
     pub async fn open(options: EngineOptions) -> Result<Self> {
         let inner = Arc::new(Inner {
@@ -57,6 +58,7 @@ impl Engine {
             runtimes: RwLock::new(Arc::new(options.runtimes.clone())),
             wide: RwLock::new(None),
             secrets: Secrets::new(&options.run_root),
+            selinux: Selinux::open(options.defaults.selinux)?,
             tasks: TaskTracker::new(),
             closing: CancellationToken::new(),
             going_down: false.into(),
@@ -126,6 +128,16 @@ impl Engine {
     #[hoist_toolbox::boxed]
     pub async fn apparmor_profile(&self) -> Option<&'static str> {
         crate::apparmor::default_profile().await
+    }
+
+    /// Returns whether new containers get SELinux labels.
+    pub fn has_selinux(&self) -> bool {
+        self.inner.selinux.is_enabled()
+    }
+
+    /// Returns why SELinux does not confine containers although the settings ask for it.
+    pub fn selinux_warning(&self) -> Option<&'static str> {
+        self.inner.selinux.warning()
     }
 
     /// Returns the devices of this machine, with their holders.

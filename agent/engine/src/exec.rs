@@ -200,6 +200,7 @@ impl Run {
             caps: &capabilities(&security)?,
             privileged,
             apparmor: crate::apparmor::default_profile().await,
+            selinux: &engine.selinux.in_force(record.selinux.as_ref(), &record.spec.security.selinux).process,
             spec: &record.spec,
         })?;
         let channel = Channel::open(&handle.run_dir)?;

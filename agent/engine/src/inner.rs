@@ -21,6 +21,7 @@ use crate::io::Starter;
 use crate::metrics::Metrics;
 use crate::runtimes::Runtimes;
 use crate::secrets::Secrets;
+use crate::selinux::Selinux;
 use crate::wide::WideNetworks;
 
 /// How often to retry writing states that a full disk has refused.
@@ -89,6 +90,7 @@ pub(crate) struct Inner {
     /// Manages the networks that span machines.
     pub wide: RwLock<Option<Arc<dyn WideNetworks>>>,
     pub secrets: Secrets,
+    pub selinux: Selinux,
     /// All background tasks.
     pub tasks: TaskTracker,
     pub closing: CancellationToken,

@@ -37,6 +37,7 @@ mod record;
 mod rootfs;
 mod runtimes;
 mod secrets;
+mod selinux;
 mod spec;
 mod streams;
 mod wide;

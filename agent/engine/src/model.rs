@@ -204,6 +204,15 @@ pub struct Container {
     pub execs: Vec<ExecId>,
     /// The operating system.
     pub platform: String,
+    pub selinux: SelinuxLabels,
+}
+
+/// A container's SELinux labels; one that it does not have is empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SelinuxLabels {
+    pub process: String,
+    /// The label of its files.
+    pub mount: String,
 }
 
 impl Container {

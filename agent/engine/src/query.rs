@@ -65,6 +65,7 @@ impl Inner {
             paths: handle.paths(),
             execs,
             platform: record.platform.clone(),
+            selinux: self.selinux.shown(record.selinux.as_ref(), &record.spec.security.selinux),
         }
     }
 

@@ -106,7 +106,11 @@ pub async fn info(
         containerd_commit: Commit::default(),
         runc_commit: Commit::default(),
         init_commit: Commit::default(),
-        security_options: security_options(state.engine.apparmor_profile().await.is_some(), facts.rootless.is_some()),
+        security_options: security_options(
+            state.engine.apparmor_profile().await.is_some(),
+            state.engine.has_selinux(),
+            facts.rootless.is_some(),
+        ),
         default_address_pools: facts
             .address_pools
             .iter()
@@ -115,7 +119,15 @@ pub async fn info(
         firewall_backend: (version >= ApiVersion(1, 49)).then(|| Firewall { driver: "nftables".to_owned() }),
         cdi_spec_dirs: devices.spec_dirs,
         discovered_devices: (version >= ApiVersion(1, 50)).then_some(devices.discovered),
-        warnings: state.engine.networks().warnings().await.into_iter().chain(devices.warnings).collect(),
+        warnings: state
+            .engine
+            .networks()
+            .warnings()
+            .await
+            .into_iter()
+            .chain(devices.warnings)
+            .chain(state.engine.selinux_warning().map(str::to_owned))
+            .collect(),
     }))
 }
 
@@ -173,13 +185,16 @@ fn registries(insecure: &[String], mirrors: &[String]) -> RegistryConfig {
     }
 }
 
-/// Lists what confines containers: AppArmor only if they have a profile.
-fn security_options(apparmor: bool, rootless: bool) -> Vec<String> {
+/// Lists what confines containers: AppArmor only if they have a profile, and SELinux only if they get labels.
+fn security_options(apparmor: bool, selinux: bool, rootless: bool) -> Vec<String> {
     let mut options = Vec::new();
     if apparmor {
         options.push("name=apparmor".to_owned());
     }
     options.push("name=seccomp,profile=builtin".to_owned());
+    if selinux {
+        options.push("name=selinux".to_owned());
+    }
     if fs_err::metadata("/proc/self/ns/cgroup").is_ok() {
         options.push("name=cgroupns".to_owned());
     }

@@ -39,8 +39,8 @@ pub fn inspect(container: &Container, version: ApiVersion) -> Inspect {
         restart_count: container.state.restart_count,
         driver: "overlay2".to_owned(),
         platform: container.platform.clone(),
-        mount_label: String::new(),
-        process_label: String::new(),
+        mount_label: container.selinux.mount.clone(),
+        process_label: container.selinux.process.clone(),
         app_armor_profile: container.spec.security.apparmor.clone().unwrap_or_default(),
         exec_ids: Some(container.execs.iter().map(ToString::to_string).collect::<Vec<_>>())
             .filter(|ids| !ids.is_empty()),

@@ -141,6 +141,9 @@ pub struct DaemonFlags {
     /// Set no-new-privileges for all containers
     #[arg(long)]
     no_new_privileges: bool,
+    /// Confine containers with SELinux labels
+    #[arg(long)]
+    selinux_enabled: bool,
     /// Parent cgroup of all containers
     #[arg(long, value_name = "NAME")]
     cgroup_parent: Option<String>,
@@ -270,6 +273,7 @@ impl DaemonFlags {
             ("ipv6", self.ipv6),
             ("raw-logs", self.raw_logs),
             ("no-new-privileges", self.no_new_privileges),
+            ("selinux-enabled", self.selinux_enabled),
         ];
         given.extend(switches.into_iter().filter(|(_, on)| *on).map(|(key, _)| (key.to_owned(), json!(true))));
         given.extend(self.oom_score_adjust.map(|score| ("oom-score-adjust".to_owned(), json!(score))));

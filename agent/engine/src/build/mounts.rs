@@ -21,6 +21,7 @@ use rustix::mount::{
 
 use super::run::{Place, inside};
 use super::ssh::{Forward, forward};
+use crate::selinux::{Sharing, with_socket_label};
 use crate::spec::{BindOptions, ReadyMount};
 use crate::{EngineError, Result};
 
@@ -46,7 +47,11 @@ impl Mounts {
                 options: BindOptions { read_only, ..BindOptions::default() },
             };
             let (ready, directory) = match &mount.source {
-                MountSource::Path(source) => (bind(source.clone(), mount.read_only), source.is_dir()),
+                MountSource::Path(source) => {
+                    // Other commands may use the same cache or context at the same time.
+                    place.label(source, Sharing::All).await?;
+                    (bind(source.clone(), mount.read_only), source.is_dir())
+                }
                 MountSource::Tmpfs { size } => {
                     let mut options: Vec<String> = ["nosuid", "nodev"].map(str::to_owned).into();
                     options.extend(size.map(|size| format!("size={size}")));
@@ -64,11 +69,14 @@ impl Mounts {
                     fs_err::write(&path, &bytes.0)?;
                     std::os::unix::fs::chown(&path, Some(*uid), Some(*gid))?;
                     fs_err::set_permissions(&path, std::fs::Permissions::from_mode(*mode))?;
+                    place.label(&path, Sharing::Private).await?;
                     (bind(path, true), false)
                 }
                 MountSource::Ssh { agent, uid, gid, mode } => {
                     let socket = place.run_dir.join(format!("ssh{number}"));
-                    mounts._agents.push(forward(&socket, agent.clone(), *uid, *gid, *mode)?);
+                    let listen = || forward(&socket, agent.clone(), *uid, *gid, *mode);
+                    mounts._agents.push(with_socket_label(&place.selinux.process, listen)?);
+                    place.label(&socket, Sharing::Private).await?;
                     (bind(socket, false), false)
                 }
             };
@@ -81,10 +89,13 @@ impl Mounts {
     /// Mounts a tree of layers and returns its directory; changes to it are discarded.
     async fn tree(&mut self, place: &Place<'_>, lower: &[PathBuf], own: &Path, read_only: bool) -> Result<PathBuf> {
         fs_err::create_dir(own)?;
-        match lower {
-            [] => return Ok(own.to_owned()),
-            // A single layer needs no overlay.
-            [only] if read_only => return Ok(only.clone()),
+        place.label_layers(lower).await?;
+        let (label, mut lower) = (place.selinux.mount.as_str(), lower.to_vec());
+        match lower.as_slice() {
+            [] => return place.label(own, Sharing::Private).await.map(|()| own.to_owned()),
+            // A single layer needs no overlay, except for the label; then the empty mount point is the second layer.
+            [only] if read_only && label.is_empty() => return Ok(only.clone()),
+            [_] if read_only => lower.push(own.to_owned()),
             _ => {}
         }
         let mut upper = None;
@@ -94,7 +105,7 @@ impl Mounts {
             self._layers.push(layer);
         }
         let upper = upper.as_ref().map(|(upper, work)| (upper.as_path(), work.as_path()));
-        overlay(lower, upper, own).map_err(|error| {
+        overlay(&lower, upper, own, label).map_err(|error| {
             EngineError::Internal(format!("cannot mount the layers of a build at {}: {error}", own.display()))
         })?;
         Ok(own.to_owned())
@@ -143,16 +154,22 @@ impl Mounts {
     }
 }
 
-/// Mounts layers, top first. With `upper` (and overlayfs' work directory for it), the mount is writable.
-fn overlay(lower: &[PathBuf], upper: Option<(&Path, &Path)>, own: &Path) -> rustix::io::Result<()> {
-    match overlay_by_layer(lower, upper, own) {
+/// Mounts layers, top first. With `upper` (and overlayfs' work directory for it), the mount is writable. Unless
+/// `label` is empty, all files have that SELinux label.
+fn overlay(lower: &[PathBuf], upper: Option<(&Path, &Path)>, own: &Path, label: &str) -> rustix::io::Result<()> {
+    match overlay_by_layer(lower, upper, own, label) {
         // Kernels before 6.8 only accept all layers in one option.
-        Err(Errno::INVAL) => overlay_by_line(lower, upper, own),
+        Err(Errno::INVAL) => overlay_by_line(lower, upper, own, label),
         other => other,
     }
 }
 
-fn overlay_by_layer(lower: &[PathBuf], upper: Option<(&Path, &Path)>, own: &Path) -> rustix::io::Result<()> {
+fn overlay_by_layer(
+    lower: &[PathBuf],
+    upper: Option<(&Path, &Path)>,
+    own: &Path,
+    label: &str,
+) -> rustix::io::Result<()> {
     let fs = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
     for layer in lower {
         fsconfig_set_string(fs.as_fd(), "lowerdir+", layer)?;
@@ -163,12 +180,20 @@ fn overlay_by_layer(lower: &[PathBuf], upper: Option<(&Path, &Path)>, own: &Path
         // Changes are discarded anyway, so they need not be synced.
         fsconfig_set_flag(fs.as_fd(), "volatile")?;
     }
+    if !label.is_empty() {
+        fsconfig_set_string(fs.as_fd(), "context", label)?;
+    }
     fsconfig_create(fs.as_fd())?;
     let mount = fsmount(fs.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?;
     move_mount(mount.as_fd(), "", rustix::fs::CWD, own, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
 }
 
-fn overlay_by_line(lower: &[PathBuf], upper: Option<(&Path, &Path)>, own: &Path) -> rustix::io::Result<()> {
+fn overlay_by_line(
+    lower: &[PathBuf],
+    upper: Option<(&Path, &Path)>,
+    own: &Path,
+    label: &str,
+) -> rustix::io::Result<()> {
     let escaped = |path: &Path, more: &str| {
         let text = path.to_string_lossy();
         text.chars().fold(String::new(), |all, c| {
@@ -179,6 +204,9 @@ fn overlay_by_line(lower: &[PathBuf], upper: Option<(&Path, &Path)>, own: &Path)
     let mut line = format!("lowerdir={}", layers.join(":"));
     if let Some((upper, work)) = upper {
         line.push_str(&format!(",upperdir={},workdir={}", escaped(upper, "\\,"), escaped(work, "\\,")));
+    }
+    if !label.is_empty() {
+        line.push_str(&format!(",context=\"{label}\""));
     }
     let line = std::ffi::CString::new(line).map_err(|_| Errno::INVAL)?;
     rustix::mount::mount("overlay", own, "overlay", MountFlags::empty(), line.as_c_str())

@@ -19,9 +19,10 @@ use super::mounts::Mounts;
 use super::{network, sweep};
 use crate::inner::Inner;
 use crate::io::{Channel, supervisor};
-use crate::model::Effective;
+use crate::model::{Effective, SelinuxLabels};
 use crate::record::Record;
 use crate::rootfs::{Union, resolve_user};
+use crate::selinux::{Sharing, relabel, relabel_layer};
 use crate::spec::{Input, NamespacePaths, all_host_devices, build, find_blocks};
 use crate::streams::{Attached, StreamKind};
 use crate::{EngineError, Result};
@@ -40,6 +41,8 @@ pub(super) struct Place<'a> {
     pub id: ContainerId,
     pub run_dir: PathBuf,
     pub request: &'a RunRequest,
+    /// Empty if containers get no labels.
+    pub selinux: SelinuxLabels,
     turns: &'a Arc<Turns>,
 }
 
@@ -57,8 +60,9 @@ pub(super) async fn run(
     let cgroup = cgroup_of(engine, &request, &id);
     // If this daemon is killed, the next one finds the cgroup through this file.
     fs_err::write(run_dir.join(sweep::CGROUP_FILE), &cgroup)?;
-    let place = Place { engine, id, run_dir, request: &request, turns };
+    let mut place = Place { engine, id, run_dir, request: &request, selinux: SelinuxLabels::default(), turns };
     let ended = place.go(&draft.0, &cgroup, output, cancel).await;
+    engine.selinux.release(&place.id);
     if let Err(error) = engine.options.networks.release(place.id.as_str()).await {
         tracing::warn!(build = %place.id, %error, "failed to release the container's network");
     }
@@ -74,9 +78,33 @@ fn cgroup_of(engine: &Inner, request: &RunRequest, id: &ContainerId) -> String {
 }
 
 impl Place<'_> {
-    async fn go(&self, draft: &BuildLayer, cgroup: &str, output: Sink, cancel: CancellationToken) -> Result<i32> {
+    /// Gives the command's SELinux label to files that it mounts.
+    pub(super) async fn label(&self, path: &Path, sharing: Sharing) -> Result<()> {
+        if self.selinux.mount.is_empty() {
+            return Ok(());
+        }
+        let (path, label) = (path.to_owned(), self.selinux.mount.clone());
+        Ok(blocking(move || relabel(&path, &label, sharing, &[])).await?)
+    }
+
+    /// Lets all containers read these layers, if the command has an SELinux label.
+    pub(super) async fn label_layers(&self, layers: &[PathBuf]) -> Result<()> {
+        if self.selinux.mount.is_empty() {
+            return Ok(());
+        }
+        let (layers, label) = (layers.to_vec(), self.engine.selinux.layer_label(&self.selinux.mount));
+        Ok(blocking(move || layers.iter().try_for_each(|layer| relabel_layer(layer, &label))).await?)
+    }
+
+    async fn go(&mut self, draft: &BuildLayer, cgroup: &str, output: Sink, cancel: CancellationToken) -> Result<i32> {
+        let options = Vec::from_iter(self.request.insecure.then(|| "disable".to_owned()));
+        self.selinux = self.engine.selinux.choose(&self.id, &options)?.unwrap_or_default();
         let record = self.record();
         let network = network::attach(self, &record.spec).await?;
+        for (_, path) in &network.files {
+            self.label(path, Sharing::Private).await?;
+        }
+        self.label_layers(&self.request.lower).await?;
         let mut lower = self.request.lower.clone();
         let asked = (&self.id, self.request.devices.as_slice(), self.request.env.as_slice());
         let held = devices::take(self.engine, self.turns, asked, &Union::new(lower.clone()), &cancel).await?;
@@ -100,9 +128,11 @@ impl Place<'_> {
             cgroup,
             shm: None,
             apparmor: crate::apparmor::default_profile().await,
+            selinux: &self.selinux,
         })?;
         fs_err::write(self.run_dir.join(SPEC_FILE), serde_json::to_vec(&oci).map_err(std::io::Error::from)?)?;
         let rootfs = if lower.is_empty() {
+            self.label(&draft.path(), Sharing::Private).await?;
             RootfsSpec::Path(draft.path())
         } else {
             // After a power failure, layers that were not synced are discarded, so nothing has to wait for the disk
@@ -170,6 +200,7 @@ impl Place<'_> {
             platform: "linux".into(),
             effective,
             mounts: Vec::new(),
+            selinux: None,
         }
     }
 

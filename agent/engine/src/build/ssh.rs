@@ -6,8 +6,6 @@ use std::path::{Path, PathBuf};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::AbortHandle;
 
-use crate::Result;
-
 /// A forwarded SSH agent; connections are forwarded until this is dropped.
 pub(super) struct Forward(AbortHandle);
 
@@ -18,7 +16,7 @@ impl Drop for Forward {
 }
 
 /// Listens at `socket` and forwards connections to `agent`.
-pub(super) fn forward(socket: &Path, agent: PathBuf, uid: u32, gid: u32, mode: u32) -> Result<Forward> {
+pub(super) fn forward(socket: &Path, agent: PathBuf, uid: u32, gid: u32, mode: u32) -> std::io::Result<Forward> {
     let listener = UnixListener::bind(socket)?;
     std::os::unix::fs::chown(socket, Some(uid), Some(gid))?;
     fs_err::set_permissions(socket, std::fs::Permissions::from_mode(mode))?;

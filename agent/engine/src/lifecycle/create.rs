@@ -7,7 +7,7 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, FileContent, NamespaceMode, NetworkMode, RestartPolicy, SeccompChoice};
 use hoist_proto::unit::parse_bytes;
 
-use super::mounts;
+use super::{labels, mounts};
 use crate::container::{Handle, write_json};
 use crate::inner::Inner;
 use crate::model::{Created, Health, RemoveOptions, State};
@@ -74,6 +74,7 @@ impl Inner {
         self.check_others(&spec)?;
         self.pin_links(&mut spec)?;
         self.check_devices(&spec).await?;
+        let selinux = labels::choose(self, id, &spec)?;
         let name = self.registry.reserve(&spec.name, id)?;
         made.name = Some(name.clone());
         spec.name.clone_from(&name);
@@ -99,6 +100,7 @@ impl Inner {
             platform: "linux".into(),
             effective,
             mounts: planned,
+            selinux,
             spec,
         };
         let state = State { health, ..State::default() };
@@ -116,6 +118,7 @@ impl Inner {
     }
 
     async fn unmake(&self, id: &ContainerId, made: Made) {
+        self.selinux.release(id);
         if made.dir {
             let _ = std::fs::remove_dir_all(self.container_dir(id));
             let _ = std::fs::remove_dir_all(self.secrets.dir(id));

@@ -5,6 +5,7 @@ mod create;
 mod devices;
 mod end;
 mod files;
+mod labels;
 pub(crate) mod mounts;
 pub(crate) mod network;
 mod recover;

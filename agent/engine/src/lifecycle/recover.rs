@@ -97,6 +97,7 @@ fn load(engine: &Inner, id: &ContainerId) -> Option<Handle> {
             tracing::warn!(container = %id, %error, "a volume of a container is missing");
         }
     }
+    engine.selinux.adopt(id, &engine.selinux.in_force(record.selinux.as_ref(), &record.spec.security.selinux));
     Some(Handle::new(dir, engine.run_dir(id), record, state))
 }
 

@@ -60,6 +60,7 @@ impl Inner {
     fn forget(&self, handle: &Handle, record: &Record, volumes: bool) {
         mounts::release(self, &handle.id, &record.mounts, volumes);
         self.registry.remove(handle);
+        self.selinux.release(&handle.id);
         self.execs.forget(&handle.id);
         self.publish(handle, "destroy", &[]);
         handle.cell().gone = true;

@@ -13,7 +13,7 @@ use hoist_runtime::supervisor::{
 use hoist_toolbox::ids::Ids;
 use tokio_util::sync::CancellationToken;
 
-use super::{files, mounts, network};
+use super::{files, labels, mounts, network};
 use crate::container::Handle;
 use crate::events::Told;
 use crate::inner::Inner;
@@ -165,14 +165,16 @@ impl Inner {
         // Wait for both even if one fails, so that it is known what the other has created.
         let (attached, prepared) = tokio::join!(attach, prepare);
         // What was opened must stay open until the container runs.
-        let ((sandbox, endpoints), (mounts, _opened, user)) = (attached?, prepared?);
+        let ((sandbox, endpoints), (mut mounts, _opened, user)) = (attached?, prepared?);
         let names = files::write_names(self, handle, record, &endpoints).await?;
+        labels::apply(self, record, (&snapshot.upper, &snapshot.lower), &mut mounts, &names).await?;
+        let selinux = self.selinux.in_force(record.selinux.as_ref(), &record.spec.security.selinux);
         let record = &self.with_link_variables(record).await?;
         let edits = self.claim_devices(handle, record, &root).await?;
         let spec = &record.spec;
         let cgroup = self.cgroup_path(record);
         let namespaces = self.namespaces(spec, sandbox)?;
-        let shm = self.shared_memory(handle, spec)?;
+        let shm = self.shared_memory(handle, spec, &selinux.mount)?;
         let oci = build(&Input {
             record,
             user: &user,
@@ -185,6 +187,7 @@ impl Inner {
             cgroup: &cgroup,
             shm,
             apparmor: crate::apparmor::default_profile().await,
+            selinux: &selinux,
         })?;
         fs_err::write(run_dir.join(SPEC_FILE), serde_json::to_vec(&oci).map_err(std::io::Error::from)?)?;
         let logging = logging::settings(record, &handle.paths().log)?;
@@ -326,7 +329,7 @@ impl Inner {
     }
 
     /// Returns the source of `/dev/shm` if the container shares it.
-    fn shared_memory(&self, handle: &Handle, spec: &ContainerSpec) -> Result<Option<PathBuf>> {
+    fn shared_memory(&self, handle: &Handle, spec: &ContainerSpec, label: &str) -> Result<Option<PathBuf>> {
         match &spec.namespaces.ipc {
             NamespaceMode::Host => Ok(Some("/dev/shm".into())),
             NamespaceMode::Shareable => {
@@ -334,7 +337,8 @@ impl Inner {
                 fs_err::create_dir_all(&dir)?;
                 let flags =
                     nix::mount::MsFlags::MS_NOSUID | nix::mount::MsFlags::MS_NOEXEC | nix::mount::MsFlags::MS_NODEV;
-                let data = format!("mode=1777,size={}", spec.shm_size.unwrap_or(64 << 20));
+                let context = if label.is_empty() { String::new() } else { format!(",context=\"{label}\"") };
+                let data = format!("mode=1777,size={}{context}", spec.shm_size.unwrap_or(64 << 20));
                 nix::mount::mount(Some("shm"), &dir, Some("tmpfs"), flags, Some(data.as_str()))
                     .map_err(std::io::Error::from)?;
                 Ok(Some(dir))

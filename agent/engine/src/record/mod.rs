@@ -8,7 +8,7 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount};
 use serde::{Deserialize, Serialize};
 
-use crate::model::Effective;
+use crate::model::{Effective, SelinuxLabels};
 
 pub(crate) use effective::{effective, signal_number, stop_signal};
 pub(crate) use links::{DEFAULT_NETWORK, links};
@@ -25,6 +25,9 @@ pub(crate) struct Record {
     pub platform: String,
     pub effective: Effective,
     pub mounts: Vec<PlannedMount>,
+    /// `None` if the daemon did not label containers when this one was created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selinux: Option<SelinuxLabels>,
 }
 
 impl Record {

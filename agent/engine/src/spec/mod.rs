@@ -19,6 +19,7 @@ pub(crate) use mounts::{BindOptions, ReadyMount, check_propagation, clean};
 pub(crate) use process::{ProcessInput, process};
 pub(crate) use resources::{BlockDevices, find_blocks, limits, resources};
 
+use crate::model::SelinuxLabels;
 use crate::record::Record;
 use crate::rootfs::ResolvedUser;
 use crate::{EngineError, Result};
@@ -41,6 +42,7 @@ pub(crate) struct Input<'a> {
     pub shm: Option<PathBuf>,
     /// The default AppArmor profile, if there is one.
     pub apparmor: Option<&'static str>,
+    pub selinux: &'a SelinuxLabels,
 }
 
 /// The namespace that a container uses.
@@ -91,6 +93,7 @@ pub(crate) fn build(input: &Input<'_>) -> Result<Spec> {
         caps: &caps,
         privileged: security.privileged,
         apparmor: input.apparmor,
+        selinux: &input.selinux.process,
         spec,
     })?;
     let unmasked = security.privileged || security.unmasked_paths;
@@ -122,7 +125,7 @@ pub(crate) fn build(input: &Input<'_>) -> Result<Spec> {
         .set_readonly_paths(Some(paths(&security.readonly_paths, &READ_ONLY)))
         .set_rootfs_propagation(mounts::root_propagation(input).map(str::to_owned))
         .set_seccomp(seccomp(&security.seccomp, security.privileged, &caps)?)
-        .set_mount_label(mount_label(&security.selinux));
+        .set_mount_label(Some(input.selinux.mount.clone()).filter(|label| !label.is_empty()));
     let mut built = Spec::default();
     built
         // The spec contains nothing newer than this version, and runtimes such as crun 1.8 refuse versions that they do
@@ -237,12 +240,6 @@ pub(crate) fn with_home(env: &[String], user: &ResolvedUser) -> Vec<String> {
         env.push(format!("HOME={}", user.home.as_deref().unwrap_or("/")));
     }
     env
-}
-
-/// Returns `system_u:object_r:container_file_t:<level>` if a level is set.
-fn mount_label(options: &[String]) -> Option<String> {
-    let level = options.iter().find_map(|option| option.strip_prefix("level:"))?;
-    Some(format!("system_u:object_r:container_file_t:{level}"))
 }
 
 /// Returns the bounding set for execs in the container.

@@ -18,6 +18,8 @@ pub(crate) struct ProcessInput<'a> {
     pub privileged: bool,
     /// The default AppArmor profile, if there is one.
     pub apparmor: Option<&'static str>,
+    /// The SELinux label; empty for none.
+    pub selinux: &'a str,
     /// The settings that apply to all processes of the container.
     pub spec: &'a ContainerSpec,
 }
@@ -46,7 +48,7 @@ pub(crate) fn process(input: &ProcessInput<'_>) -> Result<Process> {
         .set_rlimits(Some(spec.ulimits.iter().map(rlimit).collect::<Result<_>>()?))
         .set_no_new_privileges(Some(spec.security.no_new_privileges))
         .set_apparmor_profile(apparmor.map(Into::into))
-        .set_selinux_label(selinux_label(&spec.security.selinux))
+        .set_selinux_label(Some(input.selinux.to_owned()).filter(|label| !label.is_empty()))
         .set_oom_score_adj(spec.oom_score_adj.or_else(own_oom_score));
     Ok(process)
 }
@@ -72,21 +74,4 @@ fn rlimit(limit: &Ulimit) -> Result<PosixRlimit> {
         )));
     }
     Ok(PosixRlimitBuilder::default().typ(kind).soft(soft).hard(hard).build().expect("all fields are set"))
-}
-
-/// Builds `user:role:type:level` from the given parts; returns `None` if there are none.
-fn selinux_label(options: &[String]) -> Option<String> {
-    if options.is_empty() || options.iter().any(|option| option == "disable") {
-        return None;
-    }
-    let part = |name: &str, default: &str| {
-        options.iter().find_map(|option| option.strip_prefix(name)).unwrap_or(default).to_owned()
-    };
-    Some(format!(
-        "{}:{}:{}:{}",
-        part("user:", "system_u"),
-        part("role:", "system_r"),
-        part("type:", "container_t"),
-        part("level:", "s0")
-    ))
 }

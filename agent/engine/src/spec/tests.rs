@@ -18,6 +18,7 @@ fn record(spec: ContainerSpec) -> Record {
         image_id: String::new(),
         platform: "linux".into(),
         mounts: Vec::new(),
+        selinux: None,
     }
 }
 
@@ -31,6 +32,7 @@ fn input(record: &Record) -> Input<'_> {
         intel_rdt: None,
         additional_gids: Vec::new(),
     };
+    static NO_LABELS: SelinuxLabels = SelinuxLabels { process: String::new(), mount: String::new() };
     static USER: ResolvedUser = ResolvedUser { uid: 0, gid: 0, groups: Vec::new(), home: None };
     Input {
         record,
@@ -44,6 +46,7 @@ fn input(record: &Record) -> Input<'_> {
         cgroup: "hoist/0123",
         shm: None,
         apparmor: None,
+        selinux: &NO_LABELS,
     }
 }
 

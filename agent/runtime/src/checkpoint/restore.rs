@@ -51,7 +51,7 @@ pub(crate) fn restore(criu: &Criu, restore: Restore<'_>) -> Result<Launched, Lau
     let manifest = Manifest::read(restore.images)
         .map_err(io_error(format!("read the checkpoint {}", restore.images.display())))?;
     let plan = Plan::new(restore.spec, restore.bundle)?;
-    let root = open_root(&restore.rootfs, true)?;
+    let root = open_root(&restore.rootfs, true, plan.mount_label.as_deref())?;
     let place = match &restore.rootfs {
         Rootfs::Path(path) => path.clone(),
         _ => restore.bundle.to_owned(),

@@ -24,7 +24,7 @@ use crate::mounts::attach::Tree;
 use crate::mounts::root::Enter;
 use crate::mounts::source::{RootSource, Sources};
 use crate::mounts::{cgroupfs, dev, inroot, paths, root};
-use crate::process::{ProcessPlan, apply, environment};
+use crate::process::{ProcessPlan, apply, environment, lsm};
 use crate::procfs::Procfs;
 use crate::seccomp::Filter;
 use crate::{hooks, rootless, sys};
@@ -107,6 +107,7 @@ fn build(child: &mut Child<'_>) -> Result<Inside, StepError> {
     let mut proc = Procfs::new();
     rustix::process::setsid().step("begin a session")?;
     if child.keyring {
+        lsm::label_keys(plan.process.as_ref(), &mut proc);
         join_keyring(child.id)?;
     }
     let umask = rustix::process::umask(rustix::fs::Mode::empty());
@@ -128,7 +129,7 @@ fn build(child: &mut Child<'_>) -> Result<Inside, StepError> {
     runtime_hooks(child)?;
     if own_mounts {
         paths::make_readonly(root_fd.as_fd(), &plan.readonly)?;
-        paths::mask(root_fd.as_fd(), &plan.masked)?;
+        paths::mask(root_fd.as_fd(), &plan.masked, plan.mount_label.as_deref())?;
     }
     if let Some(process) = &plan.process {
         make_directory(&root_fd, process)?;
@@ -238,12 +239,7 @@ fn build_tree(child: &mut Child<'_>, root_fd: &OwnedFd, place: &Path, own_user: 
     });
     let empty = Layout::default();
     let nowhere = CgroupPath::new("none").expect("a plain word is a path");
-    let label = match &plan.mount_label {
-        Some(_) if !Path::new("/sys/fs/selinux").is_dir() => {
-            return Err(StepError::invalid("linux.mountLabel: the kernel has no SELinux".into()));
-        }
-        label => label.as_deref(),
-    };
+    let label = plan.mount_label.as_deref();
     let mut tree = Tree {
         root: root_fd.as_fd(),
         place,
@@ -258,6 +254,10 @@ fn build_tree(child: &mut Child<'_>, root_fd: &OwnedFd, place: &Path, own_user: 
             own_dev = !mount.options.bind;
         }
         tree.mount(mount, source)?;
+        // The queues of a namespace that the container only joins are not its own to label.
+        if mount.kind == "mqueue" && plan.namespaces.creates(CLONE_NEWIPC) {
+            tree.label_directory(&mount.target)?;
+        }
     }
     for mount in child.prepared.drain(..) {
         tree.prepared(mount.fd.as_fd(), &mount.target, mount.directory)?;
@@ -388,7 +388,7 @@ fn finish(child: &mut Child<'_>, inside: Inside) -> Result<(), StepError> {
         sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0).step("set no_new_privs")?;
     }
     if let Some(command) = reaper {
-        apply::identity(process, set_groups)?;
+        lsm::enter_after(process, || apply::identity(process, set_groups))?;
         sys::prctl(libc::PR_SET_PDEATHSIG, 0, 0).step("clear the parent death signal")?;
         init::reap(command);
     }

@@ -193,6 +193,7 @@ fn join(joining: &mut Joining<'_>) -> Result<(), StepError> {
         child::become_root()?;
     }
     rustix::process::setsid().step("begin a session")?;
+    lsm::label_keys(Some(process), &mut Procfs::new());
     sys::new_session_keyring().step("join a session keyring")?;
     // If the container's root was entered by chroot, it is not the root of its mount namespace.
     rustix::process::fchdir(&joining.root).step("enter the container's root")?;

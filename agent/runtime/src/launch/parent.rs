@@ -89,7 +89,12 @@ pub(crate) fn start_plan(launch: Launch<'_>, plan: &Plan, extra: Extra) -> Resul
         _ => None,
     };
     let place = root.unwrap_or(launch.bundle).to_owned();
-    let sources = Sources { root: open_root(&launch.rootfs, own_mounts)?, binds: open_binds(&plan.mounts, root)? };
+    let label = plan.mount_label.as_deref();
+    if label.is_some() && own_mounts && !Path::new("/sys/fs/selinux").is_dir() {
+        return Err(StepError::invalid("linux.mountLabel: the kernel has no SELinux".into()).into());
+    }
+    let sources =
+        Sources { root: open_root(&launch.rootfs, own_mounts, label)?, binds: open_binds(&plan.mounts, root)? };
     let own_maps = id_mapped_mounts(plan, &sources)?;
     let cgroup = Cgroup::create(&launch.cgroup).map_err(cgroup_error)?;
     let cgroup = NewCgroup(Some(cgroup));

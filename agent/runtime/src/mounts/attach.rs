@@ -151,6 +151,17 @@ impl Tree<'_> {
         propagate(target.as_fd(), mount, None)
     }
 
+    /// Labels the top of a file system that does not take the SELinux context as an option.
+    pub(crate) fn label_directory(&self, target: &Path) -> Result<(), StepError> {
+        let Some(label) = self.label else { return Ok(()) };
+        let what = || format!("give {} the SELinux label {label:?}", target.display());
+        let directory = inroot::open(self.root, target, OFlags::RDONLY | OFlags::DIRECTORY).step_with(what)?;
+        match rustix::fs::fsetxattr(&directory, "security.selinux", label.as_bytes(), rustix::fs::XattrFlags::empty()) {
+            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::ROFS) => Ok(()),
+            other => other.step_with(what),
+        }
+    }
+
     /// Attaches a mount that the caller has prepared.
     pub(crate) fn prepared(&mut self, fd: BorrowedFd<'_>, target: &Path, directory: bool) -> Result<(), StepError> {
         let what = || format!("mount on {}", target.display());

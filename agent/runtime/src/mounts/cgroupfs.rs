@@ -37,7 +37,7 @@ pub(crate) fn mount(tree: &mut Tree<'_>, mount: &MountPlan, target: BorrowedFd<'
     }
     // Several hierarchies get one directory each, in a tmpfs that becomes read-only once they are in place.
     let writable = MountAttrFlags::from_bits_retain((attrs & !MOUNT_ATTR_RDONLY) as u32);
-    let holder = filesystem::tmpfs(&[("mode", "755"), ("size", "64k")], writable).step_with(what)?;
+    let holder = filesystem::tmpfs(&[("mode", "755"), ("size", "64k")], writable, tree.label).step_with(what)?;
     sys::attach(holder.as_fd(), target).step_with(what)?;
     for hierarchy in tree.cgroup.layout.hierarchies() {
         let place =

@@ -50,6 +50,7 @@ fn configure(fs: BorrowedFd<'_>, mount: &MountPlan, label: Option<&str>) -> io::
     }
     if let Some(label) = label
         && takes_label(&mount.kind)
+        && !mount.options.data.iter().any(|(key, _)| key == "context")
     {
         rustix::mount::fsconfig_set_string(fs, "context", label)?;
     }
@@ -124,7 +125,11 @@ pub(crate) fn joined_layers(lower: &[PathBuf]) -> String {
 
 /// Returns a detached overlay. `upper` makes it writable: the directory for changes, the scratch directory, and whether
 /// it is volatile. Returns `Ok(None)` if this kernel accepts so many layers only through `mount(2)`.
-pub(crate) fn overlay(lower: &[PathBuf], upper: Option<(&Path, &Path, bool)>) -> Result<Option<OwnedFd>, StepError> {
+pub(crate) fn overlay(
+    lower: &[PathBuf],
+    upper: Option<(&Path, &Path, bool)>,
+    label: Option<&str>,
+) -> Result<Option<OwnedFd>, StepError> {
     let what = || match upper {
         Some((upper, ..)) => format!("mount the overlay with upper directory {}", upper.display()),
         None => format!("mount the overlay of {} layers", lower.len()),
@@ -135,6 +140,9 @@ pub(crate) fn overlay(lower: &[PathBuf], upper: Option<(&Path, &Path, bool)>) ->
         rustix::mount::fsconfig_set_string(&fs, "source", "overlay")?;
         if Ids::are_mapped() {
             rustix::mount::fsconfig_set_flag(&fs, "userxattr")?;
+        }
+        if let Some(label) = label {
+            rustix::mount::fsconfig_set_string(&fs, "context", label)?;
         }
         set_layers(fs.as_fd(), lower).inspect_err(|error| too_long = error.raw_os_error() == Some(libc::E2BIG))?;
         if let Some((upper, work, volatile)) = upper {
@@ -158,11 +166,11 @@ pub(crate) fn overlay(lower: &[PathBuf], upper: Option<(&Path, &Path, bool)>) ->
 }
 
 /// Returns a detached tmpfs.
-pub(crate) fn tmpfs(options: &[(&str, &str)], attrs: MountAttrFlags) -> io::Result<OwnedFd> {
+pub(crate) fn tmpfs(options: &[(&str, &str)], attrs: MountAttrFlags, label: Option<&str>) -> io::Result<OwnedFd> {
     let fs = rustix::mount::fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
     rustix::mount::fsconfig_set_string(&fs, "source", "tmpfs")?;
-    for (key, value) in options {
-        rustix::mount::fsconfig_set_string(&fs, *key, *value)?;
+    for (key, value) in options.iter().copied().chain(label.map(|label| ("context", label))) {
+        rustix::mount::fsconfig_set_string(&fs, key, value)?;
     }
     rustix::mount::fsconfig_create(&fs)?;
     Ok(rustix::mount::fsmount(&fs, FsMountFlags::FSMOUNT_CLOEXEC, attrs)?)

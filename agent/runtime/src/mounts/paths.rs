@@ -36,7 +36,7 @@ pub(crate) fn make_readonly(root: BorrowedFd<'_>, paths: &[PathBuf]) -> Result<(
 }
 
 /// Hides paths: covers a directory with an empty read-only one, and anything else with the null device.
-pub(crate) fn mask(root: BorrowedFd<'_>, paths: &[PathBuf]) -> Result<(), StepError> {
+pub(crate) fn mask(root: BorrowedFd<'_>, paths: &[PathBuf], label: Option<&str>) -> Result<(), StepError> {
     let mut null: Option<OwnedFd> = None;
     let mut empty: Option<OwnedFd> = None;
     for path in paths {
@@ -58,7 +58,7 @@ pub(crate) fn mask(root: BorrowedFd<'_>, paths: &[PathBuf]) -> Result<(), StepEr
             Some(first) => sys::clone_tree(first.as_fd(), c"", false, false).step_with(what)?,
             None => {
                 let attrs = plain_attrs() | rustix::mount::MountAttrFlags::MOUNT_ATTR_RDONLY;
-                filesystem::tmpfs(&[("size", "4k"), ("mode", "555")], attrs).step_with(what)?
+                filesystem::tmpfs(&[("size", "4k"), ("mode", "555")], attrs, label).step_with(what)?
             }
         };
         sys::attach(mount.as_fd(), target.as_fd()).step_with(what)?;

@@ -43,8 +43,8 @@ pub(crate) fn c_path(path: &Path) -> Result<CString, StepError> {
         .map_err(|_| StepError::invalid(format!("the path {path:?} has a zero byte in it")))
 }
 
-/// Opens the root file system.
-pub(crate) fn open_root(rootfs: &Rootfs, own_mounts: bool) -> Result<RootSource, StepError> {
+/// Opens the root file system. All files of an overlay get the SELinux label `label`.
+pub(crate) fn open_root(rootfs: &Rootfs, own_mounts: bool, label: Option<&str>) -> Result<RootSource, StepError> {
     match rootfs {
         Rootfs::Path(path) => {
             let what = || format!("open the root file system {}", path.display());
@@ -60,12 +60,12 @@ pub(crate) fn open_root(rootfs: &Rootfs, own_mounts: bool) -> Result<RootSource,
         _ if !own_mounts => Err(StepError::invalid("an overlay needs a separate mount namespace".into())),
         Rootfs::Overlay { lower, upper, work, volatile } => {
             let volatile = *volatile && sys::kernel_version() >= filesystem::VOLATILE;
-            if let Some(mount) = filesystem::overlay(lower, Some((upper, work, volatile)))? {
+            if let Some(mount) = filesystem::overlay(lower, Some((upper, work, volatile)), label)? {
                 return Ok(RootSource::Detached(mount));
             }
             let volatile = if volatile { ",volatile" } else { "" };
             let (upper, work) = (upper.display(), work.display());
-            legacy_overlay(lower, &format!(",upperdir={upper},workdir={work},index=off{volatile}"))
+            legacy_overlay(lower, &format!(",upperdir={upper},workdir={work},index=off{volatile}"), label)
         }
         Rootfs::ReadOnlyOverlay { lower } => {
             if let [only] = lower.as_slice() {
@@ -76,21 +76,23 @@ pub(crate) fn open_root(rootfs: &Rootfs, own_mounts: bool) -> Result<RootSource,
                 sys::mount_setattr(mount.as_fd(), false, attr).step_with(what)?;
                 return Ok(RootSource::Detached(mount));
             }
-            if let Some(mount) = filesystem::overlay(lower, None)? {
+            if let Some(mount) = filesystem::overlay(lower, None, label)? {
                 return Ok(RootSource::Detached(mount));
             }
-            legacy_overlay(lower, "")
+            legacy_overlay(lower, "", label)
         }
     }
 }
 
 /// Returns an overlay for `mount(2)`, with layers relative to their common directory.
-fn legacy_overlay(lower: &[PathBuf], more: &str) -> Result<RootSource, StepError> {
+fn legacy_overlay(lower: &[PathBuf], more: &str, label: Option<&str>) -> Result<RootSource, StepError> {
     let base = common_directory(lower);
     let relative: Vec<PathBuf> =
         lower.iter().map(|layer| layer.strip_prefix(&base).map_or_else(|_| layer.clone(), Path::to_owned)).collect();
     let user = if hoist_toolbox::ids::Ids::are_mapped() { ",userxattr" } else { "" };
-    let options = format!("lowerdir={}{more}{user}", filesystem::joined_layers(&relative));
+    // The quotes keep the comma between categories from ending the option.
+    let context = label.map(|label| format!(",context=\"{label}\"")).unwrap_or_default();
+    let options = format!("lowerdir={}{more}{user}{context}", filesystem::joined_layers(&relative));
     Ok(RootSource::LegacyOverlay { base, options: c_path(Path::new(&options))? })
 }
 

@@ -38,6 +38,27 @@ pub(crate) fn set(plan: &ProcessPlan, proc: &mut Procfs) -> Result<(), StepError
     Ok(())
 }
 
+/// Gives the process's SELinux label to the keyring that it creates next, so that its command may use it.
+pub(crate) fn label_keys(plan: Option<&ProcessPlan>, proc: &mut Procfs) {
+    if let Some(label) = plan.and_then(|plan| plan.selinux.as_ref()) {
+        // An invalid label is reported by `set`. If the policy refuses, the command only loses the use of the keyring.
+        let _ = proc.write("self/attr/keycreate", label.as_bytes());
+    }
+}
+
+/// Drops privileges, and then takes on the SELinux label at once; for the init process, which executes nothing.
+pub(crate) fn enter_after(plan: &ProcessPlan, lower: impl FnOnce() -> Result<(), StepError>) -> Result<(), StepError> {
+    let open = |label| Some((label, Procfs::new().open("self/attr/current", rustix::fs::OFlags::WRONLY).ok()?));
+    let current = plan.selinux.as_deref().and_then(open);
+    lower()?;
+    if let Some((label, file)) = current {
+        // Not every policy allows a change without `execve`. The command has its label anyway, and then cannot reach
+        // this process.
+        let _ = rustix::io::write(file, str::as_bytes(label));
+    }
+    Ok(())
+}
+
 fn write(proc: &mut Procfs, file: &str, text: &str) -> io::Result<()> {
     match proc.write(file, text.as_bytes()) {
         // The files of an untraceable process belong to the host's root, which this process is not if it is in a user

@@ -58,9 +58,15 @@ impl Other {
     }
 
     /// Creates the container and starts its command.
-    pub(super) fn launch(&self, rootfs: &Rootfs, place: &Path, stdio: Stdio) -> Result<Launched, LaunchError> {
+    pub(super) fn launch(
+        &self,
+        rootfs: &Rootfs,
+        place: &Path,
+        label: Option<&str>,
+        stdio: Stdio,
+    ) -> Result<Launched, LaunchError> {
         sys::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0).map_err(step("becoming the container's reaper"))?;
-        self.mount(rootfs, place)?;
+        self.mount(rootfs, place, label)?;
         let bundle = self.run_dir.as_os_str();
         let launched = self
             .start_process(stdio, &[OsStr::new("create"), OsStr::new("--bundle"), bundle])
@@ -106,8 +112,8 @@ impl Other {
     }
 
     /// Mounts the root file system where all processes can see it, as a runtime expects a directory.
-    fn mount(&self, rootfs: &Rootfs, place: &Path) -> Result<(), LaunchError> {
-        let opened = source::open_root(rootfs, true)?;
+    fn mount(&self, rootfs: &Rootfs, place: &Path, label: Option<&str>) -> Result<(), LaunchError> {
+        let opened = source::open_root(rootfs, true, label)?;
         root::attach(opened, place, None)?;
         // On an old kernel, mounting the overlay changes the working directory.
         rustix::process::chdir(&self.run_dir).map_err(|error| step("entering the run directory")(error.into()))

@@ -169,7 +169,8 @@ fn start(
     let mut launched = match (other, &request.restore) {
         (Some(other), _) => {
             watch_children().map_err(step("setting signals"))?;
-            other.launch(&rootfs, &request.bundle, stdio)?
+            let label = spec.linux().as_ref().and_then(|linux| linux.mount_label().as_deref());
+            other.launch(&rootfs, &request.bundle, label, stdio)?
         }
         (None, Some(from)) => {
             let Stdio::Streams { stdin, stdout, stderr } = stdio else {
