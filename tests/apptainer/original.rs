@@ -74,3 +74,21 @@ fn instances_are_found_where_apptainer_has_them() {
     plain.says("apptainer instance stop web").ok();
     plain.says("apptainer instance stop web").fails(1);
 }
+
+#[test]
+fn the_driver_s_libraries_and_the_job_s_gpus_reach_the_container() {
+    let plain = with_image();
+    // A driver that exists only in the mount namespace of this command.
+    let driver = "mount -t tmpfs none /proc/driver; mkdir /proc/driver/nvidia $R/driver
+        echo 'NVRM version: NVIDIA UNIX Kernel Module  570.1' >/proc/driver/nvidia/version
+        echo cuda >$R/driver/libcuda.so.570.1; ln -s libcuda.so.570.1 $R/driver/libcuda.so.1
+        mount -t overlay -o lowerdir=$R/driver:/usr/lib none /usr/lib; exec \"$@\"";
+    let inner = plain.command(
+        "CUDA_VISIBLE_DEVICES=3 apptainer exec -e --nv -B base/bin:/bin written.sif \
+         sh -c 'cat $LD_LIBRARY_PATH/libcuda.so.570.1; echo $CUDA_VISIBLE_DEVICES'",
+    );
+    let mut command = std::process::Command::new("unshare");
+    command.args(["--mount", "sh", "-ec", driver, "sh"]).arg(inner.get_program()).args(inner.get_args());
+    command.env("R", plain.root.path()).env("HOIST", crate::HOIST);
+    assert_eq!(crate::run(&mut command).ok(), "cuda\n3\n");
+}

@@ -166,6 +166,6 @@ fn containers_of_a_cancelled_job_save_their_work_and_end() {
     let step = "srun hoist run --rm --stop-timeout 0 busybox sh -c 'echo ready; sleep 600' >killed 2>&1 &";
     slurm.says(step).ok();
     assert!(wait_until(|| slurm.read("killed").contains("ready")), "{}", slurm.read("killed"));
-    slurm.says("scancel --me --signal=KILL").ok();
+    slurm.says("scancel --signal=KILL $(squeue -h -o %i -t running).0").ok();
     slurm.assert_nothing_remains();
 }
