@@ -1,4 +1,4 @@
-"""The group "build" of benches/compare: image builds beside `docker build` and buildah."""
+"""The group "build" of benches/compare: image builds beside Docker's BuildKit and buildah."""
 
 import glob, json, os, shutil, subprocess, sys, tarfile, time
 
@@ -57,11 +57,11 @@ class BuildGroup:
             if e.name == "podman":
                 continue
             e.run("import", compiler, "compiler:latest")
-            env = {**(e.env or os.environ), "DOCKER_BUILDKIT": "0"}
+            env = {**(e.env or os.environ), "DOCKER_BUILDKIT": "1"}
             prune = lambda e=e: e.run("builder", "prune", "-af")
             if e.name == "docker":
-                # The classic builder's cache is its images.
-                prune = lambda e=e: (e.run("rmi", "-f", "result", check=False), e.run("image", "prune", "-f"))
+                # BuildKit keeps the layers that an image uses.
+                prune = lambda e=e: (e.run("rmi", "-f", "result", check=False), e.run("image", "prune", "-f"), e.run("builder", "prune", "-af"))
             found.append(Builder(e.name, [*e.argv, "build", "-q", "--network", "none", "-t", "result"], env, "busybox", "compiler", prune))
         if shutil.which("buildah") and not self.options.alone:
             roots = ["buildah", "--root", f"{self.work}/buildah", "--runroot", f"{self.work}/run-buildah", "--storage-driver", "overlay"]

@@ -2,6 +2,8 @@
 
 import json, os, re, shutil, subprocess, sys, time
 
+import compare_peers as peers
+
 MANAGERS = 3
 TASKS = 12
 # Programs that end at once, so that what is measured is the engines' own work.
@@ -178,9 +180,8 @@ class ClusterGroups:
         for words in (["addr", "add", f"10.213.78.{number}/24", "dev", "eth0"], ["link", "set", "eth0", "up"], ["link", "set", "lo", "up"]):
             self.sh("ip", "-n", space, *words)
         os.makedirs(root)
-        env = {**os.environ, "DOCKER_HOST": f"unix://{root}/sock"}
-        daemon = ["dockerd", "--data-root", f"{root}/data", "--exec-root", f"{root}/run", "--pidfile", f"{root}/pid", "-H", f"unix://{root}/sock",
-                  "--storage-driver", "overlay2", "--exec-opt", "native.cgroupdriver=cgroupfs"]
+        daemon, host = peers.dockerd(root)
+        env = {**os.environ, "DOCKER_HOST": host}
 
         def start():
             self.sh("ip", "link", "set", port, "up")
