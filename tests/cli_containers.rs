@@ -273,3 +273,22 @@ fn a_container_goes_on_from_a_checkpoint_or_it_is_said_why_not() {
     assert_eq!(seen[..wanted.len()], wanted, "no number is missing and none is there twice");
     host.hoist(&["rm", "-f", "box"]).ok();
 }
+
+#[test]
+fn a_container_that_is_removed_at_its_end_syncs_nothing_and_can_be_restarted() {
+    let host = Host::new();
+    host.busybox();
+    let options = |flags: &[&str]| {
+        host.hoist(&[&["run"], flags, &["busybox", "grep", "^overlay / ", "/proc/mounts"]].concat()).ok()
+    };
+    assert!(options(&["--rm"]).contains("volatile"));
+    assert!(!options(&[]).contains("volatile"));
+
+    host.hoist(&["run", "-d", "--rm", "--name", "brief", "busybox", "sh", "-c", "echo run >>/runs; exec sleep 600"])
+        .ok();
+    let runs = || host.hoist(&["exec", "brief", "cat", "/runs"]).stdout;
+    assert!(support::wait_until(|| runs() == "run\n"));
+    host.hoist(&["restart", "-t", "0", "brief"]).ok();
+    assert!(support::wait_until(|| runs() == "run\nrun\n"), "{}", runs());
+    host.hoist(&["rm", "-f", "brief"]).ok();
+}

@@ -19,7 +19,7 @@ pub(crate) struct Merge<'a> {
     pub lower: &'a [PathBuf],
     /// The container's own directory and overlayfs' work directory, for a writable tree.
     pub upper: Option<(&'a Path, &'a Path)>,
-    /// Never syncs to the disk; overlayfs' work directory can then be used only once. Otherwise the whole file system
+    /// Never syncs to the disk; overlayfs then refuses to use the work directory again. Otherwise the whole file system
     /// is synced when the mount ends.
     pub volatile: bool,
 }

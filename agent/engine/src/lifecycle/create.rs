@@ -69,7 +69,10 @@ impl Inner {
         let effective = effective(&spec, &image.config.config, id, &host)?;
         // Reports invalid limits and profiles now, not at the first start.
         limits(&spec.resources, spec.oom_kill_disable, &find_blocks(&spec.resources))?;
-        seccomp(&spec.security.seccomp, spec.security.privileged, &capabilities(&spec.security)?)?;
+        let capabilities = capabilities(&spec.security)?;
+        if spec.security.seccomp != SeccompChoice::Default {
+            seccomp(&spec.security.seccomp, spec.security.privileged, &capabilities)?;
+        }
         crate::logging::check(&spec.logging)?;
         self.check_others(&spec)?;
         self.pin_links(&mut spec)?;

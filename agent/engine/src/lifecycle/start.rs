@@ -142,6 +142,7 @@ impl Inner {
         let bundle = run_dir.join(ROOT);
         fs_err::create_dir_all(&bundle)?;
         let snapshot = self.options.images.snapshot(handle.id.as_str()).await?;
+        snapshot.allow_mount()?;
         let layers = std::iter::once(snapshot.upper.clone()).chain(snapshot.lower.iter().cloned()).collect();
         let root = Union::new(layers);
         let image = Union::new(snapshot.lower.clone());
@@ -198,7 +199,9 @@ impl Inner {
                 lower: snapshot.lower,
                 upper: snapshot.upper,
                 work: snapshot.work,
-                volatile: false,
+                // Otherwise the container's exit waits until everything that anyone has written to this disk is synced,
+                // for files that are removed next.
+                volatile: spec.auto_remove,
             },
             cgroup,
             init: spec.init.unwrap_or(false),

@@ -177,6 +177,9 @@ impl Images {
         let snapshot = self.find_snapshot(container_id)?;
         let scratch = self.inner.dirs.root().join("trash");
         blocking(move || {
+            if writable {
+                snapshot.allow_mount()?;
+            }
             let Snapshot { mut lower, upper, work } = snapshot;
             if writable {
                 return mount_detached(
@@ -199,6 +202,21 @@ impl Images {
         let (lower, scratch) = (self.layer_paths(top)?, self.inner.dirs.root().join("trash"));
         blocking(move || mount_detached(&Merge { lower: &lower, upper: None, volatile: false }, &scratch).map(Some))
             .await
+    }
+}
+
+impl Snapshot {
+    /// Removes the mark with which overlayfs refuses directories after a volatile mount. The mark guards against files
+    /// that a power failure has damaged; containers with such mounts are removed after one.
+    ///
+    /// # Errors
+    /// If the mark cannot be removed.
+    pub fn allow_mount(&self) -> Result<(), Error> {
+        let mark = self.work.join("work/incompat");
+        match std::fs::remove_dir_all(&mark) {
+            Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(Error::io("remove", mark, e)),
+            _ => Ok(()),
+        }
     }
 }
 
