@@ -22,6 +22,11 @@ pub trait Dispatchers: Send + Sync + 'static {
     /// Reports the end of a session. Returns whether another dispatcher should be tried at once.
     fn ended(&self, why: &Status) -> bool;
 
+    /// Returns whether there may be another dispatcher to turn to when one is slow.
+    fn has_others(&self) -> bool {
+        true
+    }
+
     /// Passes on the dispatcher's information about the cluster.
     fn heard(&self, news: SessionMessage);
 
@@ -42,6 +47,10 @@ impl Dispatchers for One {
     }
 
     fn ended(&self, _: &Status) -> bool {
+        false
+    }
+
+    fn has_others(&self) -> bool {
         false
     }
 

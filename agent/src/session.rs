@@ -107,7 +107,7 @@ async fn one(
     tokio::select! {
         biased;
         ended = alive => ended,
-        ended = heartbeats(client.clone(), &session, worker) => ended,
+        ended = heartbeats(client.clone(), &session, worker, dispatchers.has_others()) => ended,
         ended = assignments(client.clone(), &session, worker) => ended,
         ended = worker.reports().send(client.clone(), &session) => ended,
         ended = progress(client, &session, worker.progress()) => ended,
@@ -116,7 +116,12 @@ async fn one(
     }
 }
 
-async fn heartbeats(mut client: DispatcherClient<Connection>, session: &str, worker: &Worker) -> Status {
+async fn heartbeats(
+    mut client: DispatcherClient<Connection>,
+    session: &str,
+    worker: &Worker,
+    has_others: bool,
+) -> Status {
     let mut patience = OPENING;
     loop {
         let request =
@@ -124,8 +129,11 @@ async fn heartbeats(mut client: DispatcherClient<Connection>, session: &str, wor
         match tokio::time::timeout(patience, client.heartbeat(request)).await {
             Ok(Ok(answer)) => {
                 let period = Duration::from_millis(answer.into_inner().period_millis);
-                // If a dispatcher is silent for two periods, find another one before this node counts as down.
-                patience = (period * 2).clamp(SHORTEST, OPENING);
+                // If a dispatcher is silent for two periods, find another one before this node counts as down. The only
+                // one is just busy, and a new session would have it send all assignments again.
+                if has_others {
+                    patience = (period * 2).clamp(SHORTEST, OPENING);
+                }
                 tokio::time::sleep(period).await;
             }
             Ok(Err(error)) => return error,

@@ -307,7 +307,7 @@ pub(crate) fn unused(tables: &Tables) -> Vec<Step> {
     };
     let volumes: Vec<_> = tables.volumes().iter().filter(may_go).collect();
     if !networks.is_empty() || !volumes.is_empty() {
-        let held = Held::of(tables);
+        let held = Held::among(tables, &networks, &volumes);
         for network in networks {
             let in_use = held.networks.contains(&network.id);
             let named = || tables.services().iter().any(|service| service.spec.task.networks.contains(&network.id));
@@ -352,11 +352,17 @@ struct Held {
 }
 
 impl Held {
-    fn of(tables: &Tables) -> Self {
+    /// Finds out which of these are in use. While a large project is removed, its first task tells that.
+    fn among(tables: &Tables, networks: &[&Arc<ClusterNetwork>], volumes: &[&Arc<ClusterVolume>]) -> Self {
+        let mut other_networks: BTreeSet<&NetworkId> = networks.iter().map(|network| &network.id).collect();
+        let mut other_volumes: BTreeSet<&VolumeId> = volumes.iter().map(|volume| &volume.id).collect();
         let mut held = Self::default();
         for task in tables.tasks().iter() {
-            held.networks.extend(task.spec.networks.iter().cloned());
-            held.volumes.extend(task.spec.volumes.iter().cloned());
+            held.networks.extend(task.spec.networks.iter().filter(|id| other_networks.remove(id)).cloned());
+            held.volumes.extend(task.spec.volumes.iter().filter(|id| other_volumes.remove(id)).cloned());
+            if other_networks.is_empty() && other_volumes.is_empty() {
+                break;
+            }
         }
         held
     }

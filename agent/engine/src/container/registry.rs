@@ -1,6 +1,7 @@
 //! All containers, by id and by name.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
 use std::sync::{Arc, RwLock};
 
 use hoist_proto::id::ContainerId;
@@ -52,7 +53,8 @@ impl Registry {
             let (_, to) = links(&holder.spec).find(|(known, _)| *known == alias).ok_or_else(missing)?;
             return if to.contains('/') { Err(missing()) } else { self.find(to).map_err(|_| missing()) };
         }
-        let mut matching = maps.by_id.values().filter(|handle| handle.id.as_str().starts_with(plain));
+        let from = maps.by_id.range::<str, _>((Bound::Included(plain), Bound::Unbounded));
+        let mut matching = from.map(|(_, handle)| handle).take_while(|handle| handle.id.as_str().starts_with(plain));
         match (matching.next(), matching.next()) {
             (None, _) => Err(missing()),
             (Some(handle), None) => Ok(handle.clone()),

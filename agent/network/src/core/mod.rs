@@ -167,8 +167,8 @@ impl Core {
 
     /// Returns the network with this name or ID, or the only one whose ID begins like this.
     fn find(&self, name_or_id: &str) -> Result<&Net, Error> {
-        let by_name = self.networks.values().find(|n| n.network.spec.name == name_or_id);
-        if let Some(net) = self.networks.get(name_or_id).or(by_name) {
+        let by_name = || self.networks.values().find(|n| n.network.spec.name == name_or_id);
+        if let Some(net) = self.networks.get(name_or_id).or_else(by_name) {
             return Ok(net);
         }
         let mut matches = self.networks.values().filter(|n| n.network.id.starts_with(name_or_id));

@@ -61,6 +61,20 @@ pub(crate) enum Lookup {
     Known(Vec<IpAddr>),
 }
 
+impl Zone {
+    fn remove_names(&mut self, names: &[String], container: &str) {
+        for name in names {
+            let name = name.to_ascii_lowercase();
+            if let Some(entries) = self.names.get_mut(&name) {
+                entries.retain(|e| e.container != container);
+                if entries.is_empty() {
+                    self.names.remove(&name);
+                }
+            }
+        }
+    }
+}
+
 impl Directory {
     pub(crate) fn new(options: DnsOptions) -> Self {
         Self::with(options, State::default())
@@ -106,10 +120,7 @@ impl Directory {
         let mut state = self.write();
         let State { zones, places, unhealthy, links } = &mut *state;
         if let Some(zone) = zones.get_mut(&endpoint.network) {
-            zone.names.retain(|_, entries| {
-                entries.retain(|e| e.container != endpoint.container);
-                !entries.is_empty()
-            });
+            zone.remove_names(&endpoint.names, &endpoint.container);
             if let Some((a, _)) = endpoint.ipv4 {
                 zone.addresses.remove(&IpAddr::V4(a));
             }
@@ -153,15 +164,7 @@ impl Directory {
     pub(crate) fn forget(&self, network: &str, peer: &Peer) {
         let mut state = self.write();
         let Some(zone) = state.zones.get_mut(network) else { return };
-        for name in &peer.names {
-            let name = name.to_ascii_lowercase();
-            if let Some(entries) = zone.names.get_mut(&name) {
-                entries.retain(|e| e.container != peer.id);
-                if entries.is_empty() {
-                    zone.names.remove(&name);
-                }
-            }
-        }
+        zone.remove_names(&peer.names, &peer.id);
         for address in &peer.addresses {
             zone.addresses.remove(address);
         }
