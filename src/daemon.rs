@@ -115,17 +115,18 @@ async fn measure(devices: hoist_device::Devices) {
 async fn give_memory_back() {
     // Much of the code that the start has used is not needed again.
     tokio::time::sleep(START).await;
-    let _ = tokio::task::spawn_blocking(hoist_runtime::memory::forget_code).await;
+    let mut rest = hoist_toolbox::blocking(hoist_runtime::memory::Rest::after_start).await;
     let mut freed = hoist_runtime::memory::Freed::now();
     loop {
         tokio::time::sleep(GIVE_BACK_EVERY).await;
         freed.look();
+        rest.look();
     }
 }
 
 /// The time after which everything that begins with the daemon runs.
 const START: std::time::Duration = std::time::Duration::from_secs(1);
-const GIVE_BACK_EVERY: std::time::Duration = std::time::Duration::from_secs(10);
+const GIVE_BACK_EVERY: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Interval of measurements on a machine without devices that can be measured.
 const SELDOM: std::time::Duration = std::time::Duration::from_secs(30);

@@ -2,6 +2,8 @@
 //!
 //! Only GNU's C library supports this; with another one, these functions do nothing.
 
+use std::time::Duration;
+
 /// Limits the number of the allocator's arenas: the daemon has many sleeping threads, and each arena holds on to the
 /// memory that was freed in it.
 pub fn few_arenas() {
@@ -25,7 +27,7 @@ pub fn give_back() {
 
 /// Takes the program's own code and constants out of this process's memory, as far as they were only needed once, such
 /// as for its start. What is still needed comes back from the page cache when it is used.
-pub fn forget_code() {
+fn forget_code() {
     let smaps = std::fs::read_to_string("/proc/self/smaps").unwrap_or_default();
     for (start, length) in unchanged(&smaps, forget_code as *const () as usize) {
         // SAFETY: a private mapping of a file that cannot be written and has no page of its own has the same contents
@@ -86,11 +88,13 @@ fn unchanged(smaps: &str, inside: usize) -> Vec<(usize, usize)> {
 }
 
 /// Returns how many freed bytes the allocator holds, including pages that were already returned to the kernel.
+///
+/// The number wraps at 4 GiB, which at worst returns memory once too often or late: `mallinfo2` needs glibc 2.33.
 #[must_use]
 pub fn freed() -> usize {
     #[cfg(target_env = "gnu")]
-    // SAFETY: mallinfo2 takes the allocator's own locks, and only returns numbers.
-    return unsafe { libc::mallinfo2() }.fordblks;
+    // SAFETY: mallinfo takes the allocator's own locks, and only returns numbers.
+    return unsafe { libc::mallinfo() }.fordblks.cast_unsigned() as usize;
     #[cfg(not(target_env = "gnu"))]
     return 0;
 }
@@ -126,6 +130,61 @@ impl Freed {
     }
 }
 
+/// The decision when a process has come to rest after work, so that it can do without the code of that work.
+#[derive(Debug, Default)]
+pub struct Rest {
+    /// The processor time at the last look.
+    used: Duration,
+    /// The resident bytes at the first look after code was dropped: what the process needs at rest.
+    needed: Option<usize>,
+}
+
+impl Rest {
+    /// A process that has used less processor time between two looks is at rest.
+    const QUIET: Duration = Duration::from_millis(100);
+    /// Dropped code makes the next request some milliseconds slower, which only pays for this many bytes.
+    const WORTH: usize = 4 << 20;
+
+    /// Drops the code that the start has used.
+    #[must_use]
+    pub fn after_start() -> Self {
+        forget_code();
+        Self { used: processor_time(), needed: None }
+    }
+
+    /// Returns memory to the kernel if the process has grown and is at rest. Must be called regularly.
+    pub fn look(&mut self) {
+        if self.has_begun(processor_time(), resident()) {
+            give_back();
+            forget_code();
+        }
+    }
+
+    fn has_begun(&mut self, used: Duration, resident: usize) -> bool {
+        let is_quiet = used.saturating_sub(std::mem::replace(&mut self.used, used)) < Self::QUIET;
+        // If work came before the first look, the need at rest is not known yet.
+        let needed = *self.needed.get_or_insert(if is_quiet { resident } else { 0 });
+        let has_begun = is_quiet && resident > needed + Self::WORTH;
+        if has_begun {
+            self.needed = None;
+        }
+        has_begun
+    }
+}
+
+fn processor_time() -> Duration {
+    Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime)).unwrap_or_default()
+}
+
+/// Returns how many bytes of this process are in memory.
+fn resident() -> usize {
+    let sizes = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    // SAFETY: sysconf only returns a number.
+    let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(0);
+    let pages = sizes.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok());
+    pages.unwrap_or(0) * page
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,6 +200,22 @@ mod tests {
         // The memory was used and freed again.
         assert!(!freed.is_much(1 << 20));
         assert!(freed.is_much(MANY));
+    }
+
+    #[test]
+    fn code_is_dropped_once_when_work_is_over() {
+        let (mut rest, mut used) = (Rest::default(), Duration::ZERO);
+        let mut look = |milliseconds: u64, mebibytes: usize| {
+            used += Duration::from_millis(milliseconds);
+            rest.has_begun(used, mebibytes << 20)
+        };
+        // Idle, then busy.
+        assert_eq!([look(5, 12), look(5, 13), look(900, 60), look(900, 60)], [false; 4]);
+        // At rest again; what it takes back for its own needs stays.
+        assert_eq!([look(5, 40), look(5, 18), look(5, 19)], [true, false, false]);
+        // Work begins right after code was dropped.
+        assert_eq!([look(5, 30), look(900, 60), look(5, 60), look(5, 14)], [true, false, true, false]);
+        assert!(resident() > 0 && processor_time() > Duration::ZERO);
     }
 
     #[test]

@@ -4,6 +4,8 @@
 //! the disk. After a power cut, redb falls back to the last complete commit, as if an interrupted write had never
 //! begun. Complete data that is not what was written here is [`LogError::Damaged`].
 
+mod gather;
+
 use std::{
     collections::VecDeque,
     path::{Path, PathBuf},
@@ -325,7 +327,10 @@ impl Log {
         if let Some(first) = write.entries.first() {
             let keep = first.index.saturating_sub(self.base.index + 1);
             self.entries.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
-            self.entries.extend(write.entries.iter().cloned());
+            for entry in write.entries {
+                self.entries.push_back(entry.clone());
+                gather::last(&mut self.entries);
+            }
             self.entry_bytes += sizes;
         }
         if let Some((conf, index)) = write.conf {

@@ -336,6 +336,7 @@ impl Tables {
                     self.specs.remove(&service);
                 }
                 let before = self.remove(kind, &id)?;
+                self.texts.fit(self.tasks.len());
                 if let Object::Job(job) = &before
                     && let Some(known) = self.arrays.get(&job.number)
                     && Arc::strong_count(known) <= 2

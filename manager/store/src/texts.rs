@@ -6,6 +6,8 @@ use hoist_proto::{spec::Task, text::Text};
 
 /// With fewer texts than this, unused ones are not looked for.
 const FEW: usize = 1_000;
+/// A task has five at most.
+const TOO_MANY_PER_TASK: usize = 16;
 
 /// The texts that tasks have in common. Every task that comes from the log or the network arrives with its own copies.
 #[derive(Debug, Clone, Default)]
@@ -26,6 +28,14 @@ impl Texts {
                 Some(known) => text.clone_from(known),
                 None => drop(self.known.insert(text.clone())),
             }
+        }
+    }
+
+    /// Starts again if far more texts are known than `tasks` can use, as after a large project was removed. The few
+    /// that are still in use only cease to be shared with later tasks.
+    pub(crate) fn fit(&mut self, tasks: usize) {
+        if self.known.len() > TOO_MANY_PER_TASK * (tasks + 1) {
+            *self = Self::default();
         }
     }
 

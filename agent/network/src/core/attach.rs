@@ -175,6 +175,9 @@ impl Core {
         }
         let unpublished = self.unpublish_all(container);
         let Some(mut held) = self.containers.remove(container) else { return Ok(()) };
+        if self.containers.len() < self.containers.capacity() / 8 {
+            self.containers.shrink_to_fit();
+        }
         let mut live = held.live.take();
         let mut batch = Batch::default();
         for endpoint in &held.record.endpoints {

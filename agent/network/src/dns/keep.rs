@@ -4,11 +4,12 @@
 //! That process binds its own sockets beside those of the daemon, and redirects port 53 to them ([`socket`]). The next
 //! daemon does the same, so that no query is refused in between.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
@@ -21,8 +22,8 @@ use crate::netns;
 use crate::options::DnsOptions;
 use crate::store::Store;
 
-/// The name servers of this process.
-static RUNNING: Mutex<Vec<Weak<Shared>>> = Mutex::new(Vec::new());
+/// The name servers of this process, by their addresses in memory.
+static RUNNING: Mutex<BTreeMap<usize, Arc<Shared>>> = Mutex::new(BTreeMap::new());
 
 /// What the daemon knows about names, and the containers that ask for them.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -44,9 +45,12 @@ struct Client {
 
 /// Registers a name server that was started.
 pub(super) fn note(server: &Arc<Shared>) {
-    let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-    running.retain(|known| known.strong_count() > 0);
-    running.push(Arc::downgrade(server));
+    RUNNING.lock().unwrap_or_else(PoisonError::into_inner).insert(Arc::as_ptr(server).addr(), server.clone());
+}
+
+/// Forgets a name server that has stopped.
+pub(super) fn forget(server: &Arc<Shared>) {
+    RUNNING.lock().unwrap_or_else(PoisonError::into_inner).remove(&Arc::as_ptr(server).addr());
 }
 
 impl Names {
@@ -95,7 +99,7 @@ impl Names {
     #[must_use]
     pub fn now() -> Option<Self> {
         let running: Vec<Arc<Shared>> =
-            RUNNING.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect();
+            RUNNING.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect();
         let directory = running.first()?.directory.clone();
         let client = |scope: Arc<Scope>| Client {
             container: scope.container.clone(),

@@ -77,6 +77,12 @@ impl Server {
     }
 }
 
+impl Drop for Server {
+    fn drop(&mut self) {
+        super::keep::forget(&self.shared);
+    }
+}
+
 async fn datagrams(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
     let mut buffer = vec![0; DATAGRAM];
     let mut waiting = JoinSet::new();
