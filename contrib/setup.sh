@@ -89,7 +89,13 @@ clean_up() {
         apparmor_parser --remove /etc/apparmor.d/hoist || true
         rm -f /etc/apparmor.d/hoist
     fi
-    has_containers || erase /run/hoist
+    ! has_containers || return 0
+    erase /run/hoist
+    # systemd forgets the unit's cgroup if the daemon's helpers end after the unit is gone.
+    cgroup=/sys/fs/cgroup/system.slice/hoist.service
+    for attempt in 1 2 3 4 5; do
+        [ ! -d $cgroup ] || rmdir $cgroup 2> /dev/null || sleep 1
+    done
 }
 
 untrust() {
