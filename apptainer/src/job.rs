@@ -3,7 +3,6 @@
 use std::io::{IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
@@ -11,30 +10,19 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
     recvmsg, sendmsg,
 };
-use rustix::process::{Pid, PidfdFlags, Signal, geteuid, getpid, getppid, kill_process, pidfd_open};
+use rustix::process::{PidfdFlags, Signal, geteuid, getpid, kill_process, pidfd_open};
 
 use crate::failure::Result;
 
 /// The time that an instance's processes have to end after the job.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Returns the process that ends with the job: the caller's topmost ancestor, or the one above it that runs all tasks of
-/// Slurm's step. `None` outside of jobs.
+/// Returns the process that ends with the job; `None` outside of jobs.
 pub(crate) fn find() -> Option<OwnedFd> {
     if !hoist_toolbox::user_roots::is_in_job() || geteuid().is_root() {
         return None;
     }
-    let directory = |pid: Pid| format!("/proc/{}", pid.as_raw_nonzero());
-    let is_own = |pid: Pid| std::fs::metadata(directory(pid)).is_ok_and(|found| found.uid() == geteuid().as_raw());
-    let (mut top, mut next) = (getpid(), getppid());
-    while let Some(pid) = next.filter(|pid| !pid.is_init() && is_own(*pid)) {
-        let status = std::fs::read_to_string(directory(pid) + "/status").ok()?;
-        top = pid;
-        next = Pid::from_raw(status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()?);
-    }
-    let is_task = std::env::var_os("SLURM_STEP_ID").is_some()
-        && std::env::var("SLURM_TASK_PID").is_ok_and(|task| task == top.as_raw_nonzero().to_string());
-    pidfd_open(next.filter(|pid| is_task && !pid.is_init()).unwrap_or(top), PidfdFlags::empty()).ok()
+    pidfd_open(hoist_toolbox::batch_job::last_process(), PidfdFlags::empty()).ok()
 }
 
 /// Sends the job, if there is one, to an instance's first process, which cannot see processes outside.

@@ -2,17 +2,14 @@
 //! daemon watches for the job's end itself.
 
 use std::{
-    os::{
-        fd::OwnedFd,
-        unix::{fs::MetadataExt, process::CommandExt},
-    },
+    os::{fd::OwnedFd, unix::process::CommandExt},
     path::{Path, PathBuf},
     process::Command,
 };
 
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
-    process::{Pid, PidfdFlags, geteuid, getppid, pidfd_open},
+    process::{Pid, PidfdFlags, getpid, pidfd_open},
 };
 use tokio::io::{Interest, unix::AsyncFd};
 use tokio_util::sync::CancellationToken;
@@ -60,18 +57,9 @@ impl Job {
 }
 
 /// Finds the job among the ancestors of this process, which still exist while the command that has started the daemon
-/// waits for it. The batch system's own process above them belongs to root.
+/// waits for it.
 fn last_process() -> Option<Pid> {
-    let mut top = None;
-    let mut next = getppid();
-    while let Some(pid) = next.filter(|pid| !pid.is_init() && is_users(*pid)) {
-        top = Some(pid);
-        next = parent(pid);
-    }
-    // A step has several tasks, and the one that has started the daemon may end first.
-    let is_task = std::env::var_os("SLURM_STEP_ID").is_some()
-        && std::env::var("SLURM_TASK_PID").ok() == top.map(|pid| pid.as_raw_nonzero().to_string());
-    next.filter(|pid| is_task && !pid.is_init()).or(top)
+    Some(hoist_toolbox::batch_job::last_process()).filter(|pid| *pid != getpid())
 }
 
 /// Continues as `daemon`, and returns only on failure. A daemon that a command has started for a job continues in a new
@@ -89,16 +77,26 @@ pub fn continue_as(mut daemon: Command) -> std::io::Error {
     }
 }
 
-/// Removes the roots that were made for a job, which has ended.
+/// Removes the roots that were made for a job, which has ended. One with named volumes stays, as they may hold results.
 pub fn remove_temporary_roots() {
     let roots = std::env::var_os(hoist_cli::client::TEMPORARY_ROOTS).unwrap_or_default();
     for root in std::env::split_paths(&roots).filter_map(|root| root.canonicalize().ok()) {
+        if has_named_volumes(&root) {
+            tracing::warn!(root = %root.display(), "keeping the job's files, because there are volumes among them");
+            continue;
+        }
         // A volume may show a directory of the user, whose files must stay.
         let removed = unmount_below(&root).and_then(|()| fs_err::remove_dir_all(&root));
         if let Err(error) = removed {
             tracing::warn!(root = %root.display(), "cannot remove the job's files: {error}");
         }
     }
+}
+
+fn has_named_volumes(root: &Path) -> bool {
+    let is_anonymous = |name: &[u8]| name.len() == 64 && name.iter().all(u8::is_ascii_hexdigit);
+    let mut volumes = std::fs::read_dir(root.join("volumes")).into_iter().flatten().flatten();
+    volumes.any(|volume| !is_anonymous(volume.file_name().as_encoded_bytes()))
 }
 
 fn unmount_below(root: &Path) -> std::io::Result<()> {
@@ -111,18 +109,4 @@ fn unmount_below(root: &Path) -> std::io::Result<()> {
         let Some(point) = points.find(|point| point.starts_with(root)) else { return Ok(()) };
         rustix::mount::unmount(&point, rustix::mount::UnmountFlags::DETACH)?;
     }
-}
-
-fn directory(pid: Pid) -> PathBuf {
-    format!("/proc/{}", pid.as_raw_nonzero()).into()
-}
-
-fn is_users(pid: Pid) -> bool {
-    std::fs::metadata(directory(pid)).is_ok_and(|found| found.uid() == geteuid().as_raw())
-}
-
-fn parent(pid: Pid) -> Option<Pid> {
-    let text = std::fs::read_to_string(directory(pid).join("stat")).ok()?;
-    // The program's name is in brackets and may contain anything; the state and the parent follow.
-    Pid::from_raw(text.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()?)
 }

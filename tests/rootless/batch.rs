@@ -122,6 +122,10 @@ fn the_tasks_of_a_real_slurm_run_containers() {
     let all = std::thread::available_parallelism().unwrap().get().min(2);
     let wanted = [format!("0/2 {all}"), format!("1/2 {all}")];
     assert_eq!(sorted(&slurm.says("srun -n2 sh task.sh").ok()), wanted);
+    // A temporary data root stays if a named volume is in it.
+    slurm.says("srun hoist run --rm -v results:/r busybox sh -c 'echo 42 >/r/answer'").ok();
+    assert!(wait_until(|| slurm.says("ls -d $XDG_RUNTIME_DIR/hoist-*").stdout.is_empty()));
+    assert_eq!(slurm.says("cat /tmp/hoist-*/volumes/results/_data/answer && rm -rf /tmp/hoist-*").ok(), "42\n");
     slurm.end_the_login();
     slurm.assert_nothing_remains();
 

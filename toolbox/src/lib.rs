@@ -8,13 +8,14 @@
 //!   Go's patterns, [`percent`] encodes parts of URLs, [`suggest`] finds similar words, [`chain`] formats an error with
 //!   its causes.
 //! - Users: [`ids`] are the user and group ids that this process can use, [`user_roots`] the directories of an ordinary
-//!   user's daemon.
+//!   user's daemon, [`batch_job`] finds the process with which a user's job ends.
 //! - [`SYSTEM_DIRS`] are the directories that belong to the system.
 //! - [`blocking`] runs work that blocks. [`tls`] helps clients of TLS servers.
 //! - [`boxed`](macro@boxed) shortens builds.
 
 #![forbid(unsafe_code)]
 
+pub mod batch_job;
 mod blocking;
 mod bytes;
 mod causes;
