@@ -99,6 +99,8 @@ fn threads(name: &str) -> Result<tokio::runtime::Runtime, DaemonError> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(std::thread::available_parallelism().map_or(2, usize::from).clamp(2, 4))
         .thread_stack_size(1 << 20)
+        // Idle threads hold freed memory for their own use. They must have ended when memory is given back.
+        .thread_keep_alive(GIVE_BACK_EVERY / 2)
         .enable_all()
         .thread_name(name)
         .build()
