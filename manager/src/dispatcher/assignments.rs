@@ -1,6 +1,6 @@
 //! Computes what a node has to do from the store, and sends its agent the differences.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
@@ -30,12 +30,6 @@ type Others = BTreeMap<(Kind, String), (u64, Object)>;
 
 /// The most changes in a message. Both ends of the connection keep buffers as large as the largest one.
 const AT_ONCE: usize = 32;
-
-/// Each check reads all tasks of the node. For this many tasks the next one waits a millisecond, and so covers more
-/// changes: otherwise the work would grow with the square of their number.
-const TASKS_PER_MILLISECOND: usize = 20;
-/// The fewest tasks for which that wait is worth its delay.
-const MANY_TASKS: usize = 200;
 
 /// A task's fingerprint: the parts of its record that an agent acts on and that can change.
 type Mark = u32;
@@ -92,18 +86,11 @@ pub(super) async fn feed(
         return;
     }
     loop {
-        let tasks = sent.tasks.len();
-        let next = async {
-            if tasks >= MANY_TASKS {
-                tokio::time::sleep(Duration::from_millis((tasks / TASKS_PER_MILLISECOND) as u64)).await;
-            }
-            mail.next().await
-        };
         let news = tokio::select! {
             biased;
             () = cancel.cancelled() => return,
             () = sender.closed() => return,
-            news = next => news,
+            news = mail.next() => news,
         };
         if !news.own && news.stale.is_empty() {
             continue;
