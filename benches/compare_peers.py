@@ -1,6 +1,6 @@
 """The other engines of benches/compare and benches/scale: which ones are used, and how Docker's daemon is started."""
 
-import json, os, shutil, subprocess, sys
+import argparse, json, os, shutil, subprocess, sys
 
 # The variable tells a second start of a benchmark that it is in its own network already.
 INSIDE = "HOIST_BENCH_NETWORK"
@@ -13,8 +13,15 @@ def enter_own_network():
         os.execvp("unshare", ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh", sys.executable, *sys.argv])
 
 
+def unpacked(path):
+    # With a mistyped directory, the installed engines would be measured unnoticed.
+    if not os.path.isdir(f"{path}/usr/bin"):
+        raise argparse.ArgumentTypeError(f"{path} has no usr/bin: unpack the engines' packages there with dpkg-deb -x")
+    return path
+
+
 def add_option(parser):
-    parser.add_argument("--peers", metavar="DIR", help="take the other engines from packages unpacked there (dpkg-deb -x)")
+    parser.add_argument("--peers", metavar="DIR", type=unpacked, help="take the other engines from packages unpacked there (dpkg-deb -x)")
 
 
 def choose(peers, work):
