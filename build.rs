@@ -20,7 +20,7 @@ fn program(name: &str, source: &str) -> Result<(), Box<dyn Error>> {
     let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let status = Command::new(rustc)
         .args(["--crate-name", name, "--crate-type=bin", "--edition=2024", "--target", &env::var("TARGET")?])
-        .args(["-Copt-level=z", "-Clto=fat", "-Ccodegen-units=1", "-Cpanic=abort", "-Cstrip=symbols"])
+        .args(["-Copt-level=z", "-Ccodegen-units=1", "-Cpanic=abort", "-Cstrip=symbols"])
         .args(["-Ctarget-feature=+crt-static", "-Crelocation-model=static"])
         .arg("-o")
         .arg(Path::new(&env::var("OUT_DIR")?).join(name))

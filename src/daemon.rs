@@ -33,6 +33,7 @@ pub use settings::DaemonSettings;
 use std::sync::Arc;
 
 use hoist_cli::DaemonFlags;
+use hoist_toolbox::task;
 use ready::Ready;
 
 /// Runs the daemon until it is stopped.
@@ -111,7 +112,7 @@ fn threads(name: &str) -> Result<tokio::runtime::Runtime, DaemonError> {
 async fn measure(devices: hoist_device::Devices) {
     loop {
         let here = devices.clone();
-        let any = tokio::task::spawn_blocking(move || here.look()).await.unwrap_or(false);
+        let any = task::spawn_blocking(move || here.look()).await.unwrap_or(false);
         let pause = if any { hoist_device::MEASURE_EVERY } else { SELDOM };
         tokio::time::sleep(pause).await;
     }
@@ -169,9 +170,9 @@ async fn serve(
     for listener in listeners {
         servers.spawn_on(hoist_api::serve(listener, router.clone(), stop.clone()), requests);
     }
-    let measuring = tokio::spawn(measure(rooms.state.engine.devices().clone()));
-    let reloading = tokio::spawn(reload::on_hangup(flags, settings.clone(), rooms.state.clone(), hangups));
-    let giving_back = tokio::spawn(give_memory_back());
+    let measuring = task::spawn(measure(rooms.state.engine.devices().clone()));
+    let reloading = task::spawn(reload::on_hangup(flags, settings.clone(), rooms.state.clone(), hangups));
+    let giving_back = task::spawn(give_memory_back());
     names::take_over(&roots.run);
     ready.ready();
     service::tell("READY=1");

@@ -7,6 +7,7 @@ use std::{
 
 use hoist_proto::id::NodeId;
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 
 /// An error while reading or creating the node's id.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +48,7 @@ pub fn forget_cluster(data_root: &Path) -> Result<(), IdentityError> {
         Err(error) => return Err(error.into()),
     };
     // An unreadable file counts as empty.
-    let Ok(serde_json::Value::Object(mut known)) = serde_json::from_slice(&bytes) else { return Ok(()) };
+    let Ok(serde_json::Value::Object(mut known)) = json::from_slice(&bytes) else { return Ok(()) };
     known.remove("cluster");
     Ok(write(&path, serde_json::Value::Object(known).to_string().as_bytes())?)
 }

@@ -6,7 +6,6 @@
 //!   engine only triggers the next look: the actual state is read from the engine.
 //! - [`Machine`] and [`task::Containers`] are all that these parts know of the machine. `engine` has them on the local
 //!   engine; the simulation in `manager/simulation` has them without processes.
-//! - [`local`] connects an agent and a dispatcher in the same process.
 //!
 //! It makes no decisions: the manager decides what should run. See [`task`] for the life cycle of a task.
 #![forbid(unsafe_code)]
@@ -15,7 +14,6 @@ mod agent;
 mod dispatchers;
 mod engine;
 mod identity;
-pub mod local;
 mod machine;
 mod overlay;
 mod progress;

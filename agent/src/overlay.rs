@@ -9,6 +9,7 @@ use hoist_proto::{
     id::{NetworkId, NodeId, TaskId},
     spec::{NetworkMember, Node, VirtualService},
 };
+use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 
 /// Everything that was reported. It is stored on disk, so that a daemon that starts while no manager is reachable knows
@@ -48,7 +49,7 @@ fn service_key(service: &VirtualService) -> String {
 impl Overlays {
     /// Reads the dispatcher's record of this node.
     pub(crate) fn know_node(&mut self, record: &[u8]) {
-        if let Ok(node) = serde_json::from_slice::<Node>(record) {
+        if let Ok(node) = json::from_slice::<Node>(record) {
             self.data_path = node.data_path();
         }
     }

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use hoist_proto::spec::Task;
+use hoist_toolbox::json;
 
 use crate::{records::Assigned, worker::Worker};
 
@@ -28,7 +29,7 @@ impl Worker {
                 return Assigned::default();
             }
         };
-        match serde_json::from_slice::<Assigned>(&bytes) {
+        match json::from_slice::<Assigned>(&bytes) {
             Ok(mut assigned) if assigned.format == FORMAT => {
                 assigned.tasks.values_mut().for_each(Task::renew);
                 assigned

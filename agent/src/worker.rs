@@ -19,6 +19,9 @@ use hoist_proto::{
         assignment_change::{Action, Item},
     },
 };
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
+use hoist_toolbox::task::Tracked;
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -106,7 +109,7 @@ impl Worker {
                 let running = worker.spawn(task.clone());
                 tasks.running.insert(id.clone(), running);
             }
-            tasks.by_name = known.assigned.tasks.values().map(by_name).collect();
+            tasks.by_name = known.assigned.tasks.values().map(by_name).into_set();
         }
         worker
     }
@@ -177,10 +180,11 @@ impl Worker {
                 let overlays = &mut known.assigned.overlays;
                 let taken = match item {
                     Item::NetworkMember(json) => {
-                        serde_json::from_slice(&json).map(|member| overlays.take_member(member, remove, &mut topology))
+                        json::from_slice(&json).map(|member| overlays.take_member(member, remove, &mut topology))
                     }
-                    Item::VirtualService(json) => serde_json::from_slice(&json)
-                        .map(|service| overlays.take_service(service, remove, &mut topology)),
+                    Item::VirtualService(json) => {
+                        json::from_slice(&json).map(|service| overlays.take_service(service, remove, &mut topology))
+                    }
                     item => self.take(&mut tasks, &mut known, item, remove, &mut seen, &mut gone),
                 };
                 if let Err(error) = taken {
@@ -197,13 +201,13 @@ impl Worker {
         drop(order);
         // Runs alongside the removals below, because an old network of the same name may have to be removed first.
         let joining = machine.clone();
-        self.inner.loops.spawn(async move { joining.join_mesh().await });
+        self.inner.loops.start(async move { joining.join_mesh().await });
         self.note_change();
         if gone.networks.is_empty() && gone.volumes.is_empty() {
             return;
         }
         let machine = machine.clone();
-        self.inner.loops.spawn(async move { machine.drop_resources(gone.networks, gone.volumes).await });
+        self.inner.loops.start(async move { machine.drop_resources(gone.networks, gone.volumes).await });
     }
 
     fn take(
@@ -217,7 +221,7 @@ impl Worker {
     ) -> Result<(), serde_json::Error> {
         match item {
             Item::Task(json) => {
-                let task: Task = serde_json::from_slice(&json)?;
+                let task: Task = json::from_slice(&json)?;
                 if remove {
                     self.forget(tasks, known, &task.id);
                 } else {
@@ -226,7 +230,7 @@ impl Worker {
                 }
             }
             Item::Network(json) => {
-                let network: ClusterNetwork = serde_json::from_slice(&json)?;
+                let network: ClusterNetwork = json::from_slice(&json)?;
                 if remove {
                     gone.networks.extend(known.assigned.networks.remove(&network.id));
                 } else {
@@ -235,7 +239,7 @@ impl Worker {
                 }
             }
             Item::Volume(json) => {
-                let volume: ClusterVolume = serde_json::from_slice(&json)?;
+                let volume: ClusterVolume = json::from_slice(&json)?;
                 if remove {
                     // Remove only volumes that were marked for removal: data must survive mistakes.
                     let removed = known.assigned.volumes.remove(&volume.id);
@@ -246,7 +250,7 @@ impl Worker {
                 }
             }
             Item::Secret(json) => {
-                let secret: Secret = serde_json::from_slice(&json)?;
+                let secret: Secret = json::from_slice(&json)?;
                 if remove {
                     known.secrets.remove(&secret.id);
                 } else {
@@ -254,7 +258,7 @@ impl Worker {
                 }
             }
             Item::Config(json) => {
-                let config: Config = serde_json::from_slice(&json)?;
+                let config: Config = json::from_slice(&json)?;
                 if remove {
                     known.configs.remove(&config.id);
                 } else {
@@ -321,7 +325,7 @@ impl Worker {
         let left_alone = Arc::new(AtomicBool::new(false));
         let driver = task::Driver::new(self.clone(), receiver, left_alone.clone());
         let token = forget.clone();
-        self.inner.loops.spawn(async move {
+        self.inner.loops.start(async move {
             // `forget` does not interrupt a step: half a container is worse than one too many.
             driver.run(token).await;
         });

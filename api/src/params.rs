@@ -7,6 +7,7 @@ use axum::{
     http::request::Parts,
 };
 use hoist_proto::{clock::Timestamp, unit};
+use hoist_toolbox::json;
 
 use super::error::ApiError;
 
@@ -115,7 +116,7 @@ impl Filters {
     pub fn parse(text: &str) -> Result<Self, ApiError> {
         use serde_json::Value;
         let fail = || ApiError::bad_request(format!("invalid filter: {text:?} is not a map of lists of strings"));
-        let Ok(Value::Object(map)) = serde_json::from_str(text) else { return Err(fail()) };
+        let Ok(Value::Object(map)) = json::from_str(text) else { return Err(fail()) };
         let mut filters = BTreeMap::new();
         for (key, value) in map {
             let values = match value {

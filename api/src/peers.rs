@@ -4,12 +4,11 @@
 //! tells a manager whether a name refers to an image that was just built here.
 
 use axum::{
-    Json, Router,
+    Router,
     body::Body,
     extract::{Path, Query, State as With},
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
-    routing::get,
 };
 use hoist_cluster::Found;
 use hoist_image::Images;
@@ -18,6 +17,8 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio_util::io::ReaderStream;
 
 use super::error::ApiError;
+use crate::json::Json;
+use crate::methods::get;
 
 const PART: usize = 256 << 10;
 

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
 use crate::args::Inspect;
@@ -46,7 +48,7 @@ impl Files {
             }
             Files::Image(reader) => reader.names(directory)?,
         };
-        names.sort();
+        names.order();
         Ok(names)
     }
 
@@ -160,7 +162,7 @@ pub(crate) fn inspect(args: &Inspect) -> Result<u8> {
             None if args.list_apps => document(Map::from_iter([("apps".to_owned(), apps(&files)?.into())])),
             None => document(found),
         };
-        say::print(&format!("{}\n", serde_json::to_string_pretty(&found)?))?;
+        say::print(&format!("{}\n", json::to_string_pretty(&found)?))?;
         return Ok(0);
     }
     let mut text = String::new();

@@ -12,6 +12,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use fs_err as fs;
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -62,14 +64,14 @@ fn instances(pattern: Option<&str>) -> Result<Vec<Record>> {
         if path.extension().is_none_or(|end| end != "json") {
             continue;
         }
-        let Ok(record) = serde_json::from_slice::<Record>(&fs::read(&path)?) else { continue };
+        let Ok(record) = json::from_slice::<Record>(&fs::read(&path)?) else { continue };
         if start_of(record.pid) != Some(record.started) {
             let _ = fs::remove_file(&path);
         } else if pattern.is_none_or(|pattern| hoist_toolbox::path_match(pattern, &record.name) == Some(true)) {
             found.push(record);
         }
     }
-    found.sort_by(|one, other| one.name.cmp(&other.name));
+    found.order_by(|one, other| one.name.cmp(&other.name));
     Ok(found)
 }
 
@@ -131,7 +133,7 @@ pub(crate) fn start(plan: Plan, name: &str, image: &str, pid_file: Option<&Path>
         err,
     };
     let path = directory.join(format!("{name}.json"));
-    hoist_toolbox::Replace::PRIVATE.durable(false).write(&path, &serde_json::to_vec_pretty(&record)?)?;
+    hoist_toolbox::Replace::PRIVATE.durable(false).write(&path, json::to_string_pretty(&record)?.as_bytes())?;
     if let Some(mut file) = pid_file {
         writeln!(file, "{pid}")?;
     }
@@ -214,7 +216,7 @@ pub(crate) fn list(pattern: Option<&str>, json: bool, logs: bool) -> Result<u8> 
             })
         };
         let entries: Vec<_> = found.iter().map(entry).collect();
-        say::print(&format!("{}\n", serde_json::to_string_pretty(&serde_json::json!({ "instances": entries }))?))?;
+        say::print(&format!("{}\n", json::to_string_pretty(&serde_json::json!({ "instances": entries }))?))?;
         return Ok(0);
     }
     let head = if logs { "LOGS" } else { "IP    IMAGE" };

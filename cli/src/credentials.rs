@@ -15,6 +15,8 @@ use base64::{
     Engine,
     engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE},
 };
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -136,7 +138,7 @@ impl Config {
 
     /// Writes `config.json`.
     pub fn save(&self, dir: &Path) -> Result<(), Failure> {
-        file::write(dir, &format!("{}\n", serde_json::to_string_pretty(&self.whole)?))
+        file::write(dir, &format!("{}\n", json::to_string_pretty(&self.whole)?))
     }
 
     /// Returns the helper that stores a registry's credentials, if there is one.
@@ -170,7 +172,7 @@ impl Config {
             }
             None => Entry::of(credentials),
         };
-        self.kept().insert(registry.to_owned(), serde_json::to_value(&entry)?);
+        self.kept().insert(registry.to_owned(), json::to_value(&entry)?);
         self.auths.insert(registry.to_owned(), entry);
         Ok(())
     }
@@ -247,7 +249,7 @@ pub fn header_for(cx: &Context, image: &str) -> Result<Option<String>, Failure> 
 pub fn all(cx: &Context) -> Result<String, Failure> {
     let config = Config::load(&cx.config_dir)?;
     let registries: BTreeSet<&String> =
-        config.auths.keys().chain(config.cred_helpers.keys()).chain(config.variable.keys()).collect();
+        config.auths.keys().chain(config.cred_helpers.keys()).chain(config.variable.keys()).into_set();
     let mut auths = BTreeMap::new();
     for registry in registries {
         let Some(found) = for_registry(cx, registry)? else { continue };

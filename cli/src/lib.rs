@@ -12,7 +12,6 @@
 
 #![forbid(unsafe_code)]
 
-pub mod args;
 pub mod client;
 pub mod commands;
 mod completion;
@@ -35,3 +34,4 @@ pub use args::daemon::{BadDaemonFlag, DaemonFlags};
 pub use commands::daemon::Daemon;
 pub use context::{Context, Exit, Outcome};
 pub use entry::main;
+pub use hoist_args as args;

@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
+use hoist_toolbox::Order;
+
 use super::{MemberError, PORT};
 
 /// Returns the host of `host:port`.
@@ -35,7 +37,7 @@ fn of_interface(name: &str) -> Option<IpAddr> {
     let all = nix::ifaddrs::getifaddrs().ok()?;
     let mut found: Vec<IpAddr> =
         all.filter(|one| one.interface_name == name).filter_map(|one| ip(one.address.as_ref()?)).collect();
-    found.sort_by_key(|ip| (ip.is_ipv6(), *ip));
+    found.order_by_key(|ip| (ip.is_ipv6(), *ip));
     found.first().copied()
 }
 
@@ -110,7 +112,7 @@ fn own(port: u16) -> Result<SocketAddr, MemberError> {
     let all = nix::ifaddrs::getifaddrs().map_err(std::io::Error::from)?;
     let mut found: Vec<IpAddr> =
         all.filter_map(|one| ip(one.address.as_ref()?)).filter(|ip| !ip.is_loopback()).collect();
-    found.sort_unstable();
+    found.order();
     found.dedup();
     match found.as_slice() {
         [only] => Ok(SocketAddr::new(*only, port)),

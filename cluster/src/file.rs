@@ -4,6 +4,7 @@ use std::path::Path;
 
 use hoist_proto::wire::ManagerAddress;
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 
 use super::MemberError;
@@ -58,7 +59,7 @@ impl NodeFile {
             Err(err) => return Err(err.into()),
         };
         let wrong = |reason: String| MemberError::File { path: path.clone(), reason };
-        let file: Self = serde_json::from_slice(&bytes).map_err(|err| wrong(format!("malformed: {err}")))?;
+        let file: Self = json::from_slice(&bytes).map_err(|err| wrong(format!("malformed: {err}")))?;
         if file.format != FORMAT {
             return Err(wrong(format!("unsupported format {}: expected {FORMAT}", file.format)));
         }
@@ -68,9 +69,9 @@ impl NodeFile {
     /// Writes the file atomically.
     pub fn save(&self, dir: &Path) -> Result<(), MemberError> {
         let file = Self { format: FORMAT, ..self.clone() };
-        let bytes = serde_json::to_vec_pretty(&file).expect("strings and numbers are valid JSON");
+        let text = json::to_string_pretty(&file).expect("strings and numbers are valid JSON");
         fs_err::create_dir_all(dir)?;
         // Do not write unchanged contents, because even that would fail on a full disk.
-        Ok(Replace::PUBLIC.write_if_changed(&dir.join(NAME), &bytes)?)
+        Ok(Replace::PUBLIC.write_if_changed(&dir.join(NAME), text.as_bytes())?)
     }
 }

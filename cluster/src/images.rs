@@ -16,6 +16,8 @@ use hoist_proto::{
     spec::{Node, NodeState, TaskImage},
     wire::tunnel_client::TunnelClient,
 };
+use hoist_toolbox::json;
+use hoist_toolbox::task;
 use hyper_util::rt::TokioIo;
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
@@ -60,7 +62,7 @@ impl ImageNodes for Sockets {
         open.retain(|(other, _), _| other != node);
         open.insert(key, path.clone());
         let (link, cancel, node, address) = (self.link.clone(), self.cancel.clone(), node.clone(), address.to_owned());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let channel = link.channel(&address, To::Node(node.clone()));
             loop {
                 let accepted = tokio::select! {
@@ -69,7 +71,7 @@ impl ImageNodes for Sockets {
                 };
                 let Ok((stream, _)) = accepted else { return };
                 let client = TunnelClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE);
-                tokio::spawn(pass(stream, client, node.clone()));
+                task::spawn(pass(stream, client, node.clone()));
             }
         });
         Ok(path)
@@ -144,7 +146,7 @@ impl Member {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| refused(error.to_string()))?;
-        tokio::spawn(connection);
+        task::spawn(connection);
         let name: String = url_encoded(name);
         let request = axum::http::Request::get(format!("/images?name={name}"))
             .header("host", "peer")
@@ -161,7 +163,7 @@ impl Member {
         if !status.is_success() {
             return Err(refused(String::from_utf8_lossy(&body).into_owned()));
         }
-        let found: Found = serde_json::from_slice(&body).map_err(|error| refused(error.to_string()))?;
+        let found: Found = json::from_slice(&body).map_err(|error| refused(error.to_string()))?;
         Ok(FoundImage { id: found.id, peer: ImagePeer { name: node.id.to_string(), socket } })
     }
 }

@@ -15,6 +15,8 @@ use hoist_proto::{
     spec::{Node, NodeTls, Role},
     wire::{ManagerAddress, SessionMessage},
 };
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 use tokio::sync::{Notify, watch};
 use tonic::{Code, Status};
 
@@ -66,7 +68,7 @@ impl Remotes {
         let file = {
             let mut state = self.state();
             let mut managers: Vec<_> = managers.into_iter().map(Into::into).collect();
-            managers.sort_by(|a: &super::file::Known, b| a.node.cmp(&b.node));
+            managers.order_by(|a: &super::file::Known, b| a.node.cmp(&b.node));
             if state.file.managers == managers {
                 return;
             }
@@ -139,7 +141,7 @@ impl Dispatchers for Remotes {
                 Err(error) => tracing::error!(%error, "cannot use the cluster's new root certificates"),
             }
         }
-        let Ok(record) = serde_json::from_slice::<Node>(&news.node) else { return };
+        let Ok(record) = json::from_slice::<Node>(&news.node) else { return };
         let manager = credentials.identity().subject.role == Role::Manager;
         if news.renew || record.manager != manager {
             self.renew.notify_one();

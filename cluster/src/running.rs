@@ -7,9 +7,10 @@ use hoist_link::{Credentials, Link, Listener};
 use hoist_manager::{Manager, ManagerConfig, ManagerError, Membership};
 use hoist_proto::{id::NodeId, spec::Role};
 use hoist_raft::Begin;
+use hoist_toolbox::task::Tracked;
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tonic::service::Routes;
+use tonic::{service::Routes, transport::Server};
 
 use super::{
     Member, MemberError, Now, Place, Wish, file::NodeFile, images::Sockets, remotes::Remotes, renew, serve, tunnel,
@@ -142,13 +143,9 @@ impl Running {
         member.inner.parts.engine.devices().share_gpus(true);
         let manager = Manager::start(Self::manager_config(member, &node, None, None, None)).await?;
         let (cancel, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let (channel, connections) = hoist_agent::local::pipe();
-        let server = tonic::transport::Server::builder().add_service(manager.dispatcher().server());
-        let end = cancel.clone();
-        tasks.spawn(async move {
-            let served = server.serve_with_incoming_shutdown(connections, end.clone().cancelled_owned());
-            serve::until(served, end).await;
-        });
+        let (channel, connections) = hoist_link::pipe();
+        let routes = Routes::new(manager.dispatcher().server());
+        tasks.start(serve::until(Server::builder(), routes, connections, cancel.clone()));
         let agent = Self::agent(member, &node, Arc::new(One(channel)), Arc::new(NoNodes)).await;
         let now = Now {
             node: Some(node),
@@ -223,18 +220,18 @@ impl Running {
         }
         let routes = manager.as_ref().map_or_else(Routes::default, Manager::routes);
         let routes = routes.add_service(tunnel::Service::new(member.clone(), cancel.clone()).server());
-        tasks.spawn(serve::port(listener, link.clone(), routes, cancel.clone()));
+        tasks.start(serve::port(listener, link.clone(), routes, cancel.clone()));
         if let Some(control) = manager.as_ref().map(|manager| manager.control().clone()) {
             let (member, end) = (member.clone(), cancel.clone());
-            tasks.spawn(async move { member.inner.lock.follow(control, end).await });
+            tasks.start(async move { member.inner.lock.follow(control, end).await });
         }
         let remotes = Arc::new(Remotes::new(link.clone(), dir.clone(), file.clone(), member.clone()));
         let images = Arc::new(Sockets::new(&member.inner.parts.run_root, link.clone(), cancel.clone()));
         let agent = Self::agent(member, &node, remotes.clone(), images.clone()).await;
         let clock = member.inner.parts.clock.clone();
-        tasks.spawn(renew::run(member.clone(), link.clone(), remotes.clone(), dir, clock, wishes, cancel.clone()));
+        tasks.start(renew::run(member.clone(), link.clone(), remotes.clone(), dir, clock, wishes, cancel.clone()));
         if let Some(raft_id) = file.raft_id {
-            tasks.spawn(renew::enlist(remotes.clone(), raft_id, file.advertise.clone(), cancel.clone()));
+            tasks.start(renew::enlist(remotes.clone(), raft_id, file.advertise.clone(), cancel.clone()));
         }
         let now = Now {
             node: Some(node),

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use hoist_link::{Link, Listener};
+use hoist_link::{
+    Link, Listener,
+    grpc::{self, Incoming},
+};
 use tokio_util::sync::CancellationToken;
 use tonic::{service::Routes, transport::Server};
 
@@ -20,14 +23,13 @@ pub async fn port(listener: Listener, link: Link, routes: Routes, cancel: Cancel
         .http2_keepalive_interval(Some(ALIVE_EVERY))
         .http2_keepalive_timeout(Some(ALIVE_WITHIN))
         .initial_stream_window_size(1 << 20)
-        .initial_connection_window_size(4 << 20)
-        .add_routes(routes)
-        .serve_with_incoming_shutdown(incoming, cancel.clone().cancelled_owned());
-    until(server, cancel).await;
+        .initial_connection_window_size(4 << 20);
+    until(server, routes, incoming, cancel).await;
 }
 
 /// Runs a server; its calls end soon after the token is cancelled.
-pub async fn until(server: impl Future<Output = Result<(), tonic::transport::Error>>, cancel: CancellationToken) {
+pub async fn until(server: Server, routes: Routes, incoming: Incoming, cancel: CancellationToken) {
+    let server = grpc::serve(server, routes, incoming, Box::pin(cancel.clone().cancelled_owned()));
     let late = async {
         cancel.cancelled().await;
         tokio::time::sleep(DRAIN).await;

@@ -11,6 +11,8 @@ use bytes::Bytes;
 use hoist_api::{State, error::ApiError, peer::Peer};
 use hoist_cluster::Access;
 use hoist_docker::Answer;
+use hoist_toolbox::json;
+use hoist_toolbox::task::Tracked;
 use hoist_toolbox::{UNRESERVED, percent};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
@@ -79,7 +81,7 @@ impl Api {
             return Ok(answer);
         }
         let body = read(answer).await?;
-        let said = serde_json::from_slice::<Value>(&body).unwrap_or_default();
+        let said = json::from_slice::<Value>(&body).unwrap_or_default();
         let message = said["message"].as_str().map_or_else(|| status.to_string(), str::to_owned);
         Err(ApiError::new(status, message))
     }
@@ -93,9 +95,9 @@ impl Api {
             |error: hyper::Error| ApiError::unavailable(format!("the connection to the terminal broke: {error}"));
         let (ours, theirs) = tokio::io::duplex(BUFFER);
         let server = hoist_api::node_api(self.router.clone()).serve(Access::All, theirs, self.state.stop.clone());
-        self.state.tasks.spawn(server);
+        self.state.tasks.start(server);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(ours)).await.map_err(lost)?;
-        self.state.tasks.spawn(async move {
+        self.state.tasks.start(async move {
             // Whoever uses the connection notices its end.
             let _ = connection.with_upgrades().await;
         });

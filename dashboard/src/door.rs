@@ -1,16 +1,18 @@
 //! The ports that the dashboard listens on: one on the loopback address, and on request one for other machines, with TLS.
 
-use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
-use axum::serve::Listener;
+use hoist_api::pages::Arrivals;
 use hoist_api::{error::ApiError, peer::Peer};
+use hoist_link::Connection;
+use hoist_toolbox::task::Tracked;
 use rustls::ServerConfig;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     sync::{Semaphore, mpsc},
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::TlsAcceptor;
 
 use crate::app::App;
 
@@ -73,58 +75,29 @@ pub fn acceptor(certificate: &str, key: &str) -> Result<TlsAcceptor, ApiError> {
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
-/// Accepts connections after their TLS handshakes, which run beside each other.
-pub struct Tls {
-    address: SocketAddr,
-    arrived: mpsc::Receiver<(TlsStream<TcpStream>, SocketAddr)>,
-}
-
-impl Tls {
-    /// Takes over a listener, until the dashboard is closed.
-    ///
-    /// # Errors
-    /// If the listener has no address.
-    pub fn new(app: &App, listener: TcpListener, acceptor: TlsAcceptor) -> io::Result<Self> {
-        let address = listener.local_addr()?;
-        let (sender, arrived) = mpsc::channel(AT_ONCE);
-        let tasks = app.state.tasks.clone();
-        let accepting = async move {
-            let places = Arc::new(Semaphore::new(AT_ONCE));
-            while let Ok(place) = places.clone().acquire_owned().await {
-                let Ok((stream, from)) = listener.accept().await else {
-                    // Probably out of file descriptors: some connections must end first.
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                    continue;
-                };
-                // Small answers must not wait for each other. If this fails, they do.
-                let _ = stream.set_nodelay(true);
-                let (acceptor, sender) = (acceptor.clone(), sender.clone());
-                tasks.spawn(async move {
-                    if let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
-                        let _ = sender.send((stream, from)).await;
-                    }
-                    drop(place);
-                });
-            }
-        };
-        app.state.tasks.spawn(app.closed.clone().run_until_cancelled_owned(accepting));
-        Ok(Self { address, arrived })
-    }
-}
-
-impl Listener for Tls {
-    type Io = TlsStream<TcpStream>;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Self::Io, Self::Addr) {
-        match self.arrived.recv().await {
-            Some(connection) => connection,
-            // The dashboard is being closed.
-            None => std::future::pending().await,
+/// Accepts connections with TLS, until the dashboard is closed. A slow handshake does not hold up the others.
+pub fn with_tls(app: &App, listener: TcpListener, acceptor: TlsAcceptor) -> Arrivals {
+    let (sender, mut arrived) = mpsc::channel(AT_ONCE);
+    let tasks = app.state.tasks.clone();
+    let accepting = async move {
+        let places = Arc::new(Semaphore::new(AT_ONCE));
+        while let Ok(place) = places.clone().acquire_owned().await {
+            let Ok((stream, _)) = listener.accept().await else {
+                // Probably out of file descriptors: some connections must end first.
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                continue;
+            };
+            // Small answers must not wait for each other. If this fails, they do.
+            let _ = stream.set_nodelay(true);
+            let (acceptor, sender) = (acceptor.clone(), sender.clone());
+            tasks.start(async move {
+                if let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
+                    let _ = sender.send(Connection::anonymous(stream)).await;
+                }
+                drop(place);
+            });
         }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.address)
-    }
+    };
+    app.state.tasks.start(app.closed.clone().run_until_cancelled_owned(accepting));
+    Arrivals(Box::pin(futures_util::stream::poll_fn(move |context| arrived.poll_recv(context))))
 }

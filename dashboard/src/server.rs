@@ -2,16 +2,15 @@
 
 use std::{net::Ipv4Addr, pin::Pin, sync::Arc, time::Duration};
 
-use axum::{
-    Router,
-    serve::{Listener, ListenerExt},
-};
+use axum::Router;
+use hoist_api::pages::Arrivals;
 use hoist_api::{
     Dashboard, State,
     dto::dashboard::{Open, Opened, User},
     error::ApiError,
     peer::Peer,
 };
+use hoist_toolbox::task::{InSet, Tracked};
 use tokio::{net::TcpListener, sync::Mutex, task::JoinSet};
 
 use crate::{
@@ -19,7 +18,7 @@ use crate::{
     app::{App, Parts},
     changes::{self, Changes},
     data::{disk::Disk, listed::Listed, newer::Answers},
-    door::{Door, Tls, acceptor},
+    door::{Door, acceptor, with_tls},
     guard,
     routes::routes,
     samples::{self, Samples},
@@ -78,13 +77,11 @@ impl Server {
             closed: self.state.stop.child_token(),
         });
         let background = app.clone();
-        self.state.tasks.spawn(app.closed.clone().run_until_cancelled_owned(async move {
+        self.state.tasks.start(app.closed.clone().run_until_cancelled_owned(async move {
             tokio::join!(samples::measure(&background), changes::watch(&background));
         }));
-        // Small answers must not wait for each other. If this fails, they do.
-        let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
         let mut running = Running { port, public: None, serving: JoinSet::new(), app: app.clone() };
-        running.serve(listener, Door { app, port, is_public: false, peer });
+        running.serve(Arrivals::plain(listener), Door { app, port, is_public: false, peer });
         tracing::info!(port, "the dashboard is open on 127.0.0.1");
         Ok(running)
     }
@@ -102,12 +99,11 @@ fn cannot_listen(place: &str, error: &std::io::Error) -> ApiError {
 }
 
 impl Running {
-    fn serve<L: Listener<Addr: std::fmt::Debug>>(&mut self, listener: L, door: Door) {
+    fn serve(&mut self, arrivals: Arrivals, door: Door) {
         let closed = door.app.closed.clone();
         let pages = routes(door);
-        self.serving.spawn(async move {
-            let served = axum::serve(listener, pages).with_graceful_shutdown(closed.cancelled_owned());
-            if let Err(error) = served.await {
+        self.serving.start(async move {
+            if let Err(error) = arrivals.serve(pages, closed).await {
                 tracing::warn!("the dashboard: {error}");
             }
         });
@@ -123,9 +119,9 @@ impl Running {
         if self.public.is_none() {
             let acceptor = acceptor(&asked.certificate, &asked.key)?;
             let listener = TcpListener::bind(address).await.map_err(|error| cannot_listen(address, &error))?;
-            let listener = Tls::new(&self.app, listener, acceptor).map_err(|error| cannot_listen(address, &error))?;
             let port = listener.local_addr().map_err(|error| cannot_listen(address, &error))?.port();
-            self.serve(listener, Door { app: self.app.clone(), port, is_public: true, peer });
+            let arrivals = with_tls(&self.app, listener, acceptor);
+            self.serve(arrivals, Door { app: self.app.clone(), port, is_public: true, peer });
             self.public = Some(address.to_owned());
             tracing::info!(address, "the dashboard is open to other machines");
         }

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use askama::Template;
+use hoist_toolbox::Order;
 
 use crate::{frame::render, text::count, wish::Wish};
 
@@ -283,7 +284,7 @@ impl Table {
         }
         let (sort, down) = order(wish);
         let Some(place) = self.columns.iter().position(|column| column.title == sort) else { return };
-        self.rows.sort_by(|a, b| {
+        self.rows.order_by(|a, b| {
             let order = match (a.cells.get(place), b.cells.get(place)) {
                 (Some(a), Some(b)) => a.compare(b),
                 _ => Ordering::Equal,

@@ -15,6 +15,8 @@ use std::{
 
 use axum::http::Method;
 use hoist_api::error::ApiError;
+use hoist_toolbox::json;
+use hoist_toolbox::task::Tracked;
 use hoist_toolbox::{hex, random};
 use serde::Deserialize;
 use serde_json::json;
@@ -112,8 +114,7 @@ impl Terminals {
         }
         let path = format!("/containers/{}/exec", part(container));
         let created = app.api.call(session.peer.clone(), Method::POST, &path, Some(&body)).await?;
-        let created: Created =
-            serde_json::from_slice(&created).map_err(|error| ApiError::internal(error.to_string()))?;
+        let created: Created = json::from_slice(&created).map_err(|error| ApiError::internal(error.to_string()))?;
         let stream = app.api.attach(&created.id, &json!({ "Tty": true, "ConsoleSize": [ROWS, COLUMNS] })).await?;
         let (keys, typed) = mpsc::channel(KEYS);
         let terminal = Arc::new(Terminal {
@@ -132,7 +133,7 @@ impl Terminals {
         lock(&self.0).insert(terminal.id.clone(), terminal.clone());
         let running = terminal.clone();
         let closed = app.closed.clone();
-        app.state.tasks.spawn(async move {
+        app.state.tasks.start(async move {
             tokio::select! {
                 () = running.carry(stream, typed) => {}
                 () = running.until_forgotten() => {}

@@ -12,6 +12,7 @@ use argon2::{
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
 use hoist_api::{dto::dashboard, error::ApiError};
+use hoist_toolbox::json;
 use hoist_toolbox::{Replace, blocking};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -65,7 +66,7 @@ impl Users {
     /// Reads the people that were added before.
     pub fn open(data_root: &Path) -> Self {
         let path = data_root.join(FILE);
-        let read = fs_err::read(&path).ok().and_then(|text| serde_json::from_slice::<File>(&text).ok());
+        let read = fs_err::read(&path).ok().and_then(|text| json::from_slice::<File>(&text).ok());
         let file = read.filter(|file| file.version == VERSION).unwrap_or_default();
         Self { path, file: Mutex::new(file), turn: Semaphore::new(1) }
     }

@@ -8,6 +8,7 @@ use std::{
 
 use hoist_api::error::ApiError;
 use hoist_proto::spec::ProjectEvent;
+use hoist_toolbox::task::Tracked;
 
 use crate::{app::App, session::Session, text::plain};
 
@@ -117,7 +118,7 @@ impl App {
     ) {
         let (app, owner) = (self.clone(), session.clone());
         let Words { doing, done, to_do } = words;
-        let mut changing = self.state.tasks.spawn(async move {
+        let mut changing = self.state.tasks.start(async move {
             match work.await {
                 Ok(()) => owner.tell(done, false),
                 Err(error) => owner.tell(format!("cannot {to_do}: {error}"), true),

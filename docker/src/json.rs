@@ -1,25 +1,32 @@
 //! Parses JSON as Docker's clients write it.
 
+use hoist_toolbox::json::Document;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use crate::{
-    Refusal,
-    reader::{Names, read},
-};
+use crate::Refusal;
 
 /// Parses JSON in which `null` means absent and field names may be in any case. Errors contain the invalid field.
 pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
-    let mut value = untyped(bytes)?;
-    drop_nulls(&mut value);
-    read(value, Names::AnyCase).map_err(refusal)
+    lenient(bytes)?.read().map_err(refusal)
 }
 
 /// Parses JSON without these exceptions. Errors contain the invalid field.
 pub fn parse_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
-    read(untyped(bytes)?, Names::Exact).map_err(refusal)
+    exact(bytes)?.read().map_err(refusal)
 }
 
+fn lenient(bytes: &[u8]) -> Result<Document, Refusal> {
+    let mut value = untyped(bytes)?;
+    drop_nulls(&mut value);
+    Ok(Document::of(&value).map_err(refusal)?.in_any_case())
+}
+
+fn exact(bytes: &[u8]) -> Result<Document, Refusal> {
+    Document::of(&untyped(bytes)?).map_err(refusal)
+}
+
+/// Of several entries with the same name the last one is kept, as in Go.
 fn untyped(bytes: &[u8]) -> Result<Value, Refusal> {
     // The parser refuses more than 128 nested levels, and all functions that visit values recursively rely on it.
     let mut parser = serde_json::Deserializer::from_slice(bytes);
@@ -29,12 +36,8 @@ fn untyped(bytes: &[u8]) -> Result<Value, Refusal> {
     Ok(value)
 }
 
-fn refusal((path, error): (String, serde_json::Error)) -> Refusal {
-    Refusal::new(if path.is_empty() {
-        format!("invalid JSON: {error}")
-    } else {
-        format!("invalid JSON: {path}: {error}")
-    })
+fn refusal(error: serde_json::Error) -> Refusal {
+    Refusal::new(format!("invalid JSON: {error}"))
 }
 
 /// Describes a syntax error and its position, with the messages of Go's parser, which clients search for.

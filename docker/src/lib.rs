@@ -13,7 +13,6 @@ mod compose;
 pub mod dto;
 pub mod frames;
 pub mod json;
-mod reader;
 mod refusal;
 pub mod time;
 pub mod translate;
@@ -31,3 +30,5 @@ pub const OF_JOB: &str = "hoist-of-job";
 
 /// Marks a response with a container's log whose oldest lines were deleted by rotation.
 pub const LOG_CUT: &str = "hoist-log-cut";
+
+hoist_toolbox::shared_json!(dto::config::Config, dto::service::ServiceSpec);

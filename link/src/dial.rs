@@ -3,13 +3,16 @@
 use std::{io, sync::Arc, time::Duration};
 
 use hoist_proto::id::NodeId;
-use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{net::TcpStream, sync::watch};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{Credentials, tls::HANDSHAKE};
+use crate::{
+    Connection, Credentials,
+    grpc::{Connect, lazy_channel},
+    tls::HANDSHAKE,
+};
 
 /// The timeout for connecting; a running node accepts a connection within this time.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -80,12 +83,12 @@ impl To {
 fn dial(
     address: &str,
     name: ServerName<'static>,
-    config: impl Fn() -> Arc<ClientConfig> + Send + Clone + 'static,
+    config: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static,
 ) -> Channel {
     let address = address.to_owned();
-    let connector = tower::service_fn(move |_| {
+    let connect: Connect = Arc::new(move || {
         let (address, name, config) = (address.clone(), name.clone(), config());
-        async move {
+        Box::pin(async move {
             let late = |what: &str| io::Error::new(io::ErrorKind::TimedOut, format!("{address}: the {what} timed out"));
             let stream = tokio::time::timeout(CONNECT, TcpStream::connect(&address))
                 .await
@@ -96,15 +99,15 @@ fn dial(
                 .await
                 .map_err(|_| late("handshake"))?
                 .map_err(|err| io::Error::new(err.kind(), format!("{address}: {err}")))?;
-            Ok::<_, io::Error>(TokioIo::new(stream))
-        }
+            Ok(Connection::anonymous(stream))
+        })
     });
     // This address is only for display; the connector has the real one.
-    Endpoint::from_static("http://node.hoist")
+    let endpoint = Endpoint::from_static("http://node.hoist")
         .http2_keep_alive_interval(ALIVE_EVERY)
         .keep_alive_timeout(ALIVE_WITHIN)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(1 << 20)
-        .initial_connection_window_size(4 << 20)
-        .connect_with_connector_lazy(connector)
+        .initial_connection_window_size(4 << 20);
+    lazy_channel(&endpoint, connect)
 }

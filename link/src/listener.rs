@@ -10,18 +10,17 @@ use std::{
 };
 
 use futures_util::Stream;
+use hoist_toolbox::task::InSet;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
     sync::mpsc,
     task::{AbortHandle, JoinSet},
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::TlsAcceptor;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::server::Connected;
 
-use crate::{Identity, Link, LinkError, tls::HANDSHAKE};
+use crate::{Connection, Identity, Link, LinkError, Peer, grpc::Incoming, tls::HANDSHAKE};
 
 /// The maximum number of simultaneous handshakes.
 const HANDSHAKES: usize = 256;
@@ -30,23 +29,6 @@ const HANDSHAKES: usize = 256;
 #[derive(Debug)]
 pub struct Listener {
     listener: TcpListener,
-}
-
-/// The caller of a service, which finds it in the request's extensions.
-#[derive(Debug, Clone)]
-pub struct Peer {
-    pub address: Option<SocketAddr>,
-    /// The identity in the caller's certificate; `None` without a valid one.
-    pub identity: Option<Identity>,
-    /// The identity in an expired certificate. It only entitles the caller to request a new one.
-    pub expired: Option<Identity>,
-}
-
-/// An accepted connection, with its caller.
-#[derive(Debug)]
-pub struct Connection {
-    stream: Box<TlsStream<TcpStream>>,
-    peer: Peer,
 }
 
 impl Listener {
@@ -63,14 +45,10 @@ impl Listener {
     /// Returns connections after their handshake, for a tonic server, until the token is cancelled.
     ///
     /// Each handshake uses the credentials that the node has at that moment.
-    pub fn incoming(
-        self,
-        link: Link,
-        stop: CancellationToken,
-    ) -> impl Stream<Item = io::Result<Connection>> + Send + use<> {
+    pub fn incoming(self, link: Link, stop: CancellationToken) -> Incoming {
         let (sender, receiver) = mpsc::channel(16);
         let accepting = self.accept(link, sender, stop);
-        async_stream(accepting, receiver)
+        Box::pin(async_stream(accepting, receiver))
     }
 
     async fn accept(self, link: Link, sender: mpsc::Sender<io::Result<Connection>>, stop: CancellationToken) {
@@ -116,7 +94,7 @@ impl Handshakes {
                 task.abort();
             }
         }
-        let task = self.tasks.spawn(handshake);
+        let task = self.tasks.start(handshake);
         self.from.push_back((address, task));
     }
 
@@ -186,48 +164,7 @@ async fn handshake(stream: TcpStream, address: SocketAddr, link: Link, sender: m
     };
     let peer = Peer { address: Some(address), identity, expired };
     // The server may have stopped meanwhile.
-    let _ = sender.send(Ok(Connection { stream: Box::new(stream), peer })).await;
-}
-
-impl Connected for Connection {
-    type ConnectInfo = Peer;
-
-    fn connect_info(&self) -> Peer {
-        self.peer.clone()
-    }
-}
-
-impl AsyncRead for Connection {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for Connection {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-
-    // Sends the header and the body of a frame as one record, with a single system call.
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
+    let _ = sender.send(Ok(Connection::new(stream, peer))).await;
 }
 
 #[cfg(test)]

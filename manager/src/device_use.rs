@@ -8,6 +8,7 @@ use std::{
 };
 
 use hoist_proto::{id::TaskId, spec::DeviceUse};
+use hoist_toolbox::json;
 use tokio::time::Instant;
 
 /// The minimum measured time over which the current usage is averaged.
@@ -41,7 +42,7 @@ impl Uses {
         if said.is_empty() {
             return;
         }
-        let Ok(all) = serde_json::from_slice::<Vec<(TaskId, DeviceUse)>>(said) else {
+        let Ok(all) = json::from_slice::<Vec<(TaskId, DeviceUse)>>(said) else {
             tracing::warn!("ignoring an agent's report on device usage: it is invalid");
             return;
         };

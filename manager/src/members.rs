@@ -12,6 +12,7 @@ use hoist_raft::{
     messages::{ConfChangeSingle, ConfChangeType, ConfChangeV2},
 };
 use hoist_store::{Kind, Store, StoreError, Tables, Tx, Wake};
+use hoist_toolbox::Gather;
 use tokio_util::sync::CancellationToken;
 
 use crate::{peers, protocol_version};
@@ -121,7 +122,7 @@ pub fn take_place(
 fn plan(tables: &Tables, members: &[Member], me: u64) -> Vec<Step> {
     let mut steps = Vec::new();
     let mut change = None;
-    let known: BTreeMap<u64, &Member> = members.iter().map(|member| (member.id, member)).collect();
+    let known: BTreeMap<u64, &Member> = members.iter().map(|member| (member.id, member)).into_map();
     // A member that is in no record has to go.
     let placed = |id: u64| tables.nodes().iter().any(|node| node.raft.as_ref().is_some_and(|raft| raft.id == id));
     let strangers = || members.iter().map(|member| member.id).filter(|id| *id != me && !placed(*id));
@@ -210,7 +211,7 @@ async fn act(store: &Store, raft: &Raft, step: Step) -> Result<(), StoreError> {
 }
 
 /// Changes a node's record; a node that was removed meanwhile needs no change.
-async fn modify(store: &Store, id: &NodeId, change: impl FnOnce(&mut Node)) -> Result<(), StoreError> {
+async fn modify(store: &Store, id: &NodeId, change: impl FnOnce(&mut Node) + Send) -> Result<(), StoreError> {
     match store.update(|tx| tx.modify::<Node>(id, change)).await {
         Err(StoreError::NotFound { .. }) => Ok(()),
         other => other,

@@ -9,6 +9,7 @@ use hoist_proto::{
 };
 use hoist_scheduler::{Snapshot, Unsuitable};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, Wake};
+use hoist_toolbox::Gather;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -40,7 +41,7 @@ fn by_age(task: &Task) -> Waiting {
 
 impl Memory {
     fn of(tables: &Tables) -> Self {
-        let fresh = tables.tasks().iter().filter(|task| is_pending(task)).map(|task| by_age(task)).collect();
+        let fresh = tables.tasks().iter().filter(|task| is_pending(task)).map(|task| by_age(task)).into_set();
         Self { snapshot: Snapshot::of(tables), fresh, ..Self::default() }
     }
 

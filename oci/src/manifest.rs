@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::digest::Digest;
@@ -158,7 +160,7 @@ pub struct Attestation {
 /// Skips malformed entries, so that the others can still be used.
 fn readable<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Descriptor>, D::Error> {
     let entries = Option::<Vec<serde_json::Value>>::deserialize(deserializer)?.unwrap_or_default();
-    Ok(entries.into_iter().filter_map(|entry| serde_json::from_value(entry).ok()).collect())
+    Ok(entries.into_iter().filter_map(|entry| json::from_value(&entry).ok()).collect())
 }
 
 /// The two kinds of documents that a manifest request can return.
@@ -196,7 +198,7 @@ impl AnyManifest {
     /// Parses a manifest. Its own `mediaType`, or else `declared`, the media type that came with it, determines whether
     /// it is an index; without a type, its fields do. Documents that contradict themselves are refused.
     pub fn parse(bytes: &[u8], declared: Option<&str>) -> Result<AnyManifest, ManifestError> {
-        let value: serde_json::Value = serde_json::from_slice(bytes).map_err(ManifestError::Json)?;
+        let value: serde_json::Value = json::from_slice(bytes).map_err(ManifestError::Json)?;
         match value.get("schemaVersion").and_then(serde_json::Value::as_u64) {
             Some(2) => {}
             Some(1) => return Err(ManifestError::Schema1),
@@ -228,9 +230,9 @@ impl AnyManifest {
             return Err(ManifestError::Ambiguous);
         }
         if is_index {
-            serde_json::from_slice(bytes).map(AnyManifest::Index).map_err(ManifestError::Json)
+            json::from_slice(bytes).map(AnyManifest::Index).map_err(ManifestError::Json)
         } else {
-            serde_json::from_slice(bytes).map(|m| AnyManifest::Image(Box::new(m))).map_err(ManifestError::Json)
+            json::from_slice(bytes).map(|m| AnyManifest::Image(Box::new(m))).map_err(ManifestError::Json)
         }
     }
 }
@@ -255,7 +257,7 @@ impl Index {
         let mut found: Vec<(u32, &Descriptor)> =
             self.manifests.iter().filter_map(|entry| Some((score(entry)?, entry))).collect();
         // The sort is stable, as the order of an index is its publisher's preference.
-        found.sort_by_key(|(score, _)| std::cmp::Reverse(*score));
+        found.order_by_key(|(score, _)| std::cmp::Reverse(*score));
         found.into_iter().map(|(_, entry)| entry).collect()
     }
 

@@ -6,6 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use hoist_cli::DaemonFlags;
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 use serde_json::{Map, Value};
 
 use super::{DaemonError, DaemonSettings, keys, own};
@@ -26,7 +28,7 @@ pub fn settings(flags: &DaemonFlags) -> Result<DaemonSettings, DaemonError> {
     keys::check(&path, &file)?;
     let mut both = conflicts(&given, &file);
     if !both.is_empty() {
-        both.sort();
+        both.order();
         return Err(DaemonError::Twice { path, what: both.join(", ") });
     }
     let by_file = !file.is_empty();
@@ -57,7 +59,7 @@ fn read(path: &Path, must_be: bool) -> Result<Map<String, Value>, DaemonError> {
     if text.trim().is_empty() {
         return Ok(Map::new());
     }
-    match serde_json::from_str(&text).map_err(|err| fail(err.to_string()))? {
+    match json::from_str(&text).map_err(|err| fail(err.to_string()))? {
         Value::Object(map) => Ok(map),
         _ => Err(fail("expected a JSON object".to_owned())),
     }

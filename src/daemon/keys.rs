@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use hoist_toolbox::json;
 use hoist_toolbox::suggest;
 use serde_json::{Map, Value};
 
@@ -160,7 +161,7 @@ pub fn check(path: &Path, file: &Map<String, Value>) -> Result<(), DaemonError> 
             continue;
         }
         if let Some((_, only)) = FIXED.iter().find(|(fixed, _)| fixed == key) {
-            if serde_json::from_str::<Value>(only).ok().as_ref() != Some(value) {
+            if json::from_str::<Value>(only).ok().as_ref() != Some(value) {
                 wrong.push(format!("{key} must be {only}, not {value}"));
             }
         } else if let Some((_, why)) = UNSUPPORTED.iter().find(|(unsupported, _)| unsupported == key) {

@@ -1,7 +1,8 @@
 //! Serves metrics on `metrics-addr`, without authentication.
 
-use axum::{Router, http::header, response::IntoResponse, routing::get};
+use axum::{Router, http::header, response::IntoResponse};
 use hoist_api::{State, metrics};
+use hoist_api::{methods::get, pages::Arrivals};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -30,8 +31,7 @@ impl Listener {
     /// Answers `GET /metrics` until `stop` is cancelled.
     pub async fn serve(self, state: State, stop: CancellationToken) {
         let router = Router::new().route("/metrics", get(async move || answer(&state).await));
-        let served = axum::serve(self.0, router).with_graceful_shutdown(stop.cancelled_owned());
-        if let Err(err) = served.await {
+        if let Err(err) = Arrivals::plain(self.0).serve(router, stop).await {
             tracing::warn!("cannot serve metrics: {err}");
         }
     }

@@ -18,6 +18,8 @@ use std::{
 
 use fs_err::os::unix::fs::OpenOptionsExt;
 use hoist_network::{DnsOptions, Names};
+use hoist_toolbox::json;
+use hoist_toolbox::task;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 /// The name under which the program runs as this process.
@@ -36,7 +38,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub async fn keep(run_root: &Path) {
     let Some(names) = Names::now() else { return };
     let path = run_root.join(FILE);
-    let started = tokio::task::spawn_blocking(move || start(&names, &path));
+    let started = task::spawn_blocking(move || start(&names, &path));
     match tokio::time::timeout(PATIENCE, started).await {
         Ok(Ok(Ok(()))) => tracing::info!("container names resolve until the next daemon starts"),
         Ok(Ok(Err(error))) => tracing::warn!(%error, "container names do not resolve until the next daemon starts"),
@@ -122,8 +124,8 @@ pub fn run_if_asked() -> Option<ExitCode> {
     let mut stdout = io::stdout();
     let served = match (arguments.next(), arguments.next()) {
         (Some(daemon), Some(names)) => inherit(&path, &daemon.to_string_lossy(), &names.to_string_lossy()),
-        _ => serde_json::from_reader(io::stdin().lock())
-            .map_err(io::Error::from)
+        _ => io::read_to_string(io::stdin().lock())
+            .and_then(|text| Ok(json::from_str(&text)?))
             .and_then(|names| serve(names, &path, || tell_ready(&mut stdout))),
     };
     if let Err(error) = &served {
@@ -141,7 +143,7 @@ fn inherit(run_root: &Path, daemon: &str, names: &str) -> io::Result<()> {
     if last.trim() != daemon || running(&path).is_some() {
         return Ok(());
     }
-    let names = serde_json::from_str::<Names>(names)?.left_in(run_root).map_err(io::Error::other)?;
+    let names = json::from_str::<Names>(names)?.left_in(run_root).map_err(io::Error::other)?;
     if names.is_unused() {
         return Ok(());
     }

@@ -13,6 +13,8 @@ use hoist_proto::{
     spec::{Logging, NamespaceMode, SeccompChoice, Ulimit},
     unit,
 };
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
 use hoist_toolbox::{instance::DATA_ROOT, user_roots};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -182,8 +184,7 @@ impl DaemonSettings {
     /// # Errors
     /// Describes the first invalid value.
     pub fn of(map: Map<String, Value>) -> Result<Self, String> {
-        let mut settings: Self = serde_path_to_error::deserialize(Value::Object(map))
-            .map_err(|err| format!("{}: {}", err.path().clone(), err.inner()))?;
+        let mut settings: Self = json::from_value(&Value::Object(map)).map_err(|err| err.to_string())?;
         let or_default = |path: &mut PathBuf, default: &Path| {
             if path.as_os_str().is_empty() {
                 *path = default.into();
@@ -290,7 +291,7 @@ impl DaemonSettings {
             let is_shim = runtime.runtime_type.is_some() && path.as_os_str().is_empty();
             (!is_shim).then(|| (name.clone(), OciRuntime { path, args: runtime.runtime_args.clone() }))
         };
-        Runtimes { others: self.runtimes.iter().filter_map(other).collect(), default: self.default_runtime.clone() }
+        Runtimes { others: self.runtimes.iter().filter_map(other).into_map(), default: self.default_runtime.clone() }
     }
 
     /// Parses a namespace mode: `private`, or the only other mode that can be set for all containers.

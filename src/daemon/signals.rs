@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hoist_toolbox::task;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::Notify,
@@ -18,7 +19,7 @@ pub fn stop_token(hangups: Arc<Notify>, ignores_term: bool) -> Result<Cancellati
     let mut quit = signal(SignalKind::quit()).map_err(DaemonError::Runtime)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(DaemonError::Runtime)?;
     let cancel = token.clone();
-    tokio::spawn(async move {
+    task::spawn(async move {
         loop {
             tokio::select! {
                 _ = terminate.recv(), if !ignores_term => break,

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use hoist_choice::{Hold, Key, Ledger, Pool, Share, StandIns, choose_all};
 use hoist_proto::spec::{DeviceFigures, DeviceKind, DeviceRequest, DeviceUse, LocalHold};
+use hoist_toolbox::Gather;
 
 use crate::cdi::{self, SPEC_DIRS, Spec};
 use crate::grant::{self, Grant};
@@ -376,7 +377,7 @@ impl Devices {
         for (key, (shares, found)) in &figures {
             uses.add(ledger, key, *shares, before.get(key), found, span);
         }
-        *before = figures.into_iter().map(|(key, (_, found))| (key, found)).collect();
+        *before = figures.into_iter().map(|(key, (_, found))| (key, found)).into_map();
         drop(books);
         self.inner.measured.store(any, Ordering::Relaxed);
         if changed {

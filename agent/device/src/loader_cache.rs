@@ -6,6 +6,8 @@
 
 use std::cmp::Ordering;
 
+use hoist_toolbox::Order;
+
 const MAGIC: &[u8] = b"glibc-ld.so.cache1.1";
 /// Files from glibc before 2.32 begin with an older format.
 const OLD_MAGIC: &[u8] = b"ld.so-1.7.0";
@@ -101,7 +103,7 @@ impl LoaderCache {
             self.entries.push(Entry { name, path: library.path.clone().into(), flags, os_version: 0, hwcap: 0 });
         }
         // The loader relies on this order when it searches. Entries with the same name and type keep their order.
-        self.entries.sort_by(|one, other| compare(&other.name, &one.name).then_with(|| other.flags.cmp(&one.flags)));
+        self.entries.order_by(|one, other| compare(&other.name, &one.name).then_with(|| other.flags.cmp(&one.flags)));
     }
 
     /// Returns the paths of all libraries.

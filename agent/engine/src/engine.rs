@@ -15,6 +15,7 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, DeviceKind, DeviceUse};
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use hoist_toolbox::blocking;
+use hoist_toolbox::task::{self, Tracked};
 use hoist_volume::Volumes;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -66,7 +67,7 @@ impl Engine {
         });
         crate::build::sweep(&inner);
         recover(&inner).await?;
-        inner.tasks.spawn(inner.clone().write_late_states());
+        inner.tasks.start(inner.clone().write_late_states());
         let builder = crate::build::open(&inner).await?;
         Ok(Self { inner, builder })
     }
@@ -88,7 +89,7 @@ impl Engine {
         self.inner.tasks.wait().await;
         self.inner.secrets.close();
         let parent = self.inner.options.cgroup_parent.clone();
-        let removed = tokio::task::spawn_blocking(move || {
+        let removed = task::spawn_blocking(move || {
             if let Ok(parent) = CgroupPath::new(parent).and_then(|path| Cgroup::open(&path)) {
                 parent.delete_if_empty();
             }

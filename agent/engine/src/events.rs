@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hoist_proto::clock::{SharedClock, Timestamp};
+use hoist_toolbox::json;
 use tokio::sync::broadcast;
 
 /// The number of past events kept for subscribers that use `since`.
@@ -91,7 +92,7 @@ impl Past {
             let (own, rest) = text.split_at(length);
             text = rest;
             if time >= since
-                && let Ok((action, id, attributes)) = serde_json::from_slice(own)
+                && let Ok((action, id, attributes)) = json::from_slice(own)
             {
                 found.push_back(Arc::new(Event { kind, action, actor: Actor { id, attributes }, time }));
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use hoist_proto::id::ExecId;
 use hoist_proto::spec::Security;
 use hoist_runtime::supervisor::{Reply, Request};
+use hoist_toolbox::task::Tracked;
 use tokio::io::unix::AsyncFd;
 
 use crate::container::{Exec, Handle};
@@ -59,7 +60,7 @@ impl Inner {
         self.publish(&handle, &format!("exec_start: {}", exec.spec.command.join(" ")), &attributes);
         let engine = self.clone();
         let channel = run.channel.clone();
-        self.tasks.spawn(async move {
+        self.tasks.start(async move {
             let code = tokio::select! {
                 code = exit_code(&channel) => code,
                 () = engine.closing.cancelled() => return,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use hoist_network::Endpoint;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::ContainerSpec;
+use hoist_toolbox::Order;
 
 use crate::container::Handle;
 use crate::inner::Inner;
@@ -54,7 +55,7 @@ impl Inner {
                 });
             }
         }
-        found.sort_by(|a, b| (&a.holder_name, &a.alias).cmp(&(&b.holder_name, &b.alias)));
+        found.order_by(|a, b| (&a.holder_name, &a.alias).cmp(&(&b.holder_name, &b.alias)));
         found
     }
 
@@ -136,7 +137,7 @@ fn describe(alias: &str, name: &str, address: IpAddr, other: &Record) -> Vec<Str
         .filter_map(|(port, protocol)| Some((port.parse().ok()?, protocol)))
         .collect();
     // The lowest port is the default, TCP before UDP.
-    ports.sort_unstable_by_key(|(port, protocol)| (*protocol != "tcp", *port));
+    ports.order_by_key(|(port, protocol)| (*protocol != "tcp", *port));
     let mut variables = Vec::new();
     if let Some((port, protocol)) = ports.first() {
         variables.push(format!("{prefix}_PORT={protocol}://{address}:{port}"));

@@ -7,6 +7,7 @@ use hoist_proto::unit;
 use hoist_runtime::supervisor::{
     JournaldSettings, LogSettings, SendSettings, SendTarget, SyslogAddress, SyslogFormat, SyslogSettings, SyslogTls,
 };
+use hoist_toolbox::Order;
 
 use crate::record::Record;
 use crate::{EngineError, Result};
@@ -124,7 +125,7 @@ pub(crate) fn details(record: &Record) -> Result<Vec<(String, String)>> {
     if !options.tag.is_empty() {
         found.push(("tag".into(), tag::expand(&options.tag, record)?));
     }
-    found.sort();
+    found.order();
     Ok(found)
 }
 

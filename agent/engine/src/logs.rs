@@ -13,6 +13,7 @@ use flate2::read::GzDecoder;
 use hoist_proto::clock::Timestamp;
 use hoist_runtime::supervisor::{Request, cut_mark};
 use hoist_toolbox::blocking;
+use hoist_toolbox::task::Tracked;
 use rustix::fs::{Mode, OFlags};
 use serde::Deserialize;
 use tokio::sync::mpsc;
@@ -48,7 +49,7 @@ impl Inner {
         let (sender, receiver) = mpsc::channel(BATCH);
         let closing = self.closing.clone();
         let is_cut = options.tail.is_none() && options.since.is_none() && cut_mark(&path).exists();
-        self.tasks.spawn(async move {
+        self.tasks.start(async move {
             let work = follow(path, options, watch, &sender);
             tokio::select! {
                 result = work => if let Err(error) = result {

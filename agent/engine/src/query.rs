@@ -6,6 +6,7 @@ use std::sync::Arc;
 use hoist_network::Connections;
 use hoist_proto::{id::ExecId, spec::NetworkMode};
 use hoist_runtime::cgroup::{Cgroup, CgroupError, CgroupPath};
+use hoist_toolbox::Order;
 use hoist_toolbox::blocking;
 
 use crate::container::Handle;
@@ -82,7 +83,7 @@ impl Inner {
                 listed.push((handle, seen));
             }
         }
-        listed.sort_by(|(a, one), (b, two)| two.record.created.cmp(&one.record.created).then_with(|| a.id.cmp(&b.id)));
+        listed.order_by(|(a, one), (b, two)| two.record.created.cmp(&one.record.created).then_with(|| a.id.cmp(&b.id)));
         let running = listed.iter().filter(|(_, seen)| seen.state.status.is_up());
         let mut connections = self.connections(running.map(|(handle, _)| handle.id.to_string()).collect()).await;
         let describe = |(handle, seen): (Arc<Handle>, Seen)| {

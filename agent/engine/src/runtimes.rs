@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use hoist_runtime::supervisor::OtherRuntime;
+use hoist_toolbox::Gather;
 
 use crate::{EngineError, Result};
 
@@ -70,7 +71,7 @@ impl Runtimes {
             let path = look_for(Path::new(name))?;
             Some((name.to_owned(), OciRuntime { path, args: Vec::new() }))
         });
-        let mut all: BTreeMap<String, OciRuntime> = installed.collect();
+        let mut all: BTreeMap<String, OciRuntime> = installed.into_map();
         let own = OciRuntime { path: OWN.into(), args: vec!["oci".into()] };
         if ["/proc/driver/nvidia/version", "/dev/dxg"].iter().any(|path| Path::new(path).exists()) {
             all.insert(NVIDIA.into(), own.clone());

@@ -27,6 +27,8 @@ pub mod unpack;
 /// Parsers of untrusted data as plain functions, for fuzzing.
 #[doc(hidden)]
 pub mod fuzz {
+    use hoist_toolbox::json;
+
     /// Parses a registry's manifest or index, and writes and reads a valid one again.
     pub fn manifest(bytes: &[u8]) {
         use hoist_oci::AnyManifest;
@@ -34,11 +36,11 @@ pub mod fuzz {
             Ok(AnyManifest::Index(index)) => {
                 let _ = (index.choose(&crate::Platform::host()), index.platforms());
                 let written = serde_json::to_vec(&index).expect("an index can be written");
-                assert_eq!(serde_json::from_slice::<crate::Index>(&written).expect("and read"), index);
+                assert_eq!(json::from_slice::<crate::Index>(&written).expect("and read"), index);
             }
             Ok(AnyManifest::Image(manifest)) => {
                 let written = serde_json::to_vec(&manifest).expect("a manifest can be written");
-                assert_eq!(serde_json::from_slice::<crate::Manifest>(&written).expect("and read"), *manifest);
+                assert_eq!(json::from_slice::<crate::Manifest>(&written).expect("and read"), *manifest);
             }
             Err(error) => drop(error.to_string()),
         }
@@ -57,10 +59,10 @@ pub mod fuzz {
 
     /// Parses an image's configuration, and writes and reads a valid one again.
     pub fn config(bytes: &[u8]) {
-        if let Ok(config) = serde_json::from_slice::<crate::ImageConfig>(bytes) {
+        if let Ok(config) = json::from_slice::<crate::ImageConfig>(bytes) {
             let _ = (config.platform(), config.created_at());
             let written = serde_json::to_vec(&config).expect("a configuration can be written");
-            serde_json::from_slice::<crate::ImageConfig>(&written).expect("and read again");
+            json::from_slice::<crate::ImageConfig>(&written).expect("and read again");
         }
     }
 }

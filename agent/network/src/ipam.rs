@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
 use hoist_proto::spec::{IpamPool, NetworkSpec};
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 
 use crate::error::Error;
 use crate::ident::fnv;
@@ -25,7 +27,7 @@ impl Taken {
     fn first_free(&self, pool: &Pool) -> Option<Subnet> {
         let all = self.networks.iter().chain(&self.routes).map(|(subnet, _)| *subnet);
         let mut others: Vec<Subnet> = all.filter(|subnet| subnet.overlaps(pool.base)).collect();
-        others.sort_unstable();
+        others.order();
         let mut free = pool.base.parts(pool.size).next()?;
         for other in others {
             if other.base() > free.last() {
@@ -168,7 +170,7 @@ impl Addresses {
     pub(crate) fn new(network: &str, own: &NetworkSubnet) -> Self {
         let NetworkSubnet { subnet, ip_range, gateway, aux_addresses } = own;
         let mut held: BTreeMap<_, _> =
-            aux_addresses.iter().map(|(name, a)| (*a, format!("auxiliary address {name}"))).collect();
+            aux_addresses.iter().map(|(name, a)| (*a, format!("auxiliary address {name}"))).into_map();
         held.insert(*gateway, "the gateway".to_owned());
         Self { network: network.to_owned(), subnet: *subnet, range: ip_range.unwrap_or(*subnet), held, lowest: 0 }
     }

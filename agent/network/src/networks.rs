@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use hoist_proto::spec::{NetworkSpec, PortSpec, PublishedPort, VirtualService};
+use hoist_toolbox::Order;
 use hoist_toolbox::blocking;
+use hoist_toolbox::task;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::core::Core;
@@ -118,7 +120,7 @@ impl Networks {
             |source| Error::Netlink { action: "open the way out of the user's network namespace".into(), source };
         let uplink = core.take_uplink().map(Uplink::start).transpose().map_err(failed)?;
         let core = Arc::new(Mutex::new(core));
-        let keeper = tokio::spawn(keep(Arc::downgrade(&core), place.clone(), notes));
+        let keeper = task::spawn(keep(Arc::downgrade(&core), place.clone(), notes));
         Ok(Self { core, turn: Arc::default(), place, _keeper: Arc::new(Keeper(keeper.abort_handle(), uplink)) })
     }
 
@@ -248,7 +250,7 @@ impl Networks {
         self.ask(move |core| {
             let all = core.records().flat_map(|r| &r.endpoints).filter(|e| e.network == id);
             let mut all: Vec<Endpoint> = all.cloned().collect();
-            all.sort_by(|a, b| a.container.cmp(&b.container));
+            all.order_by(|a, b| a.container.cmp(&b.container));
             all
         })
         .await

@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 
 use fs_err as fs;
 use hoist_proto::spec::PublishedPort;
+use hoist_toolbox::Order;
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -139,7 +141,7 @@ impl Store {
 
 /// Converts a network to the form of its file, in which `ipam.config` has the subnets, or a template's pools.
 fn to_file(network: &Network) -> serde_json::Result<Value> {
-    let mut file = serde_json::to_value(network)?;
+    let mut file = json::to_value(&network)?;
     let subnets = file.as_object_mut().and_then(|all| all.remove("subnets"));
     if let Some(ipam) = file.get_mut("ipam").and_then(Value::as_object_mut) {
         let pools = ipam.remove("pools");
@@ -154,12 +156,12 @@ fn from_file(mut file: Value) -> serde_json::Result<Network> {
     if let Some(config) = config {
         *(if is_template { &mut file["ipam"]["pools"] } else { &mut file["subnets"] }) = config;
     }
-    serde_json::from_value(file)
+    json::from_value(&file)
 }
 
 fn write<T: Serialize>(directory: &Path, name: &str, content: &T, durable: bool) -> io::Result<()> {
-    let text = serde_json::to_vec_pretty(&Versioned { version: VERSION, content }).map_err(io::Error::other)?;
-    Replace::PUBLIC.durable(durable).write(&directory.join(format!("{name}.json")), &text)
+    let text = json::to_string_pretty(&Versioned { version: VERSION, content }).map_err(io::Error::other)?;
+    Replace::PUBLIC.durable(durable).write(&directory.join(format!("{name}.json")), text.as_bytes())
 }
 
 fn remove(directory: &Path, name: &str) -> io::Result<()> {
@@ -178,7 +180,7 @@ fn read<T: DeserializeOwned>(directory: &Path, name: &str) -> Result<Option<T>, 
     }
     let text = fs::read(&path).map_err(Error::State)?;
     let corrupt = |reason: String| Error::Corrupt { path: path.clone(), reason };
-    let versioned: Versioned<T> = serde_json::from_slice(&text).map_err(|e| corrupt(e.to_string()))?;
+    let versioned: Versioned<T> = json::from_slice(&text).map_err(|e| corrupt(e.to_string()))?;
     if versioned.version != VERSION {
         return Err(corrupt(format!("unknown format version {}", versioned.version)));
     }
@@ -190,7 +192,7 @@ fn names(directory: &Path) -> io::Result<impl Iterator<Item = String>> {
     for entry in fs::read_dir(directory)? {
         all.extend(entry?.file_name().into_string().ok());
     }
-    all.sort();
+    all.order();
     Ok(all.into_iter())
 }
 

@@ -15,6 +15,8 @@ use hoist_proto::{
         AttachRequest, DetachRequest, FindNetworkRequest, KeepAttachmentsRequest, dispatcher_client::DispatcherClient,
     },
 };
+use hoist_toolbox::json;
+use hoist_toolbox::task;
 use tonic::Status;
 
 use super::OnEngine;
@@ -92,9 +94,7 @@ impl OnEngine {
         if answer.network.is_empty() {
             return Ok(None);
         }
-        serde_json::from_slice(&answer.network)
-            .map(Some)
-            .map_err(|error| format!("invalid record of the network: {error}"))
+        json::from_slice(&answer.network).map(Some).map_err(|error| format!("invalid record of the network: {error}"))
     }
 
     /// Returns whether the container belongs to a task, which already has its addresses.
@@ -150,7 +150,7 @@ impl WideNetworks for OnEngine {
         let Ok((mut client, session_id)) = self.inner.attachments.session() else { return };
         let network = network.unwrap_or_default().to_owned();
         let request = DetachRequest { session_id, container: container.to_owned(), network };
-        tokio::spawn(async move {
+        task::spawn(async move {
             if let Err(error) = client.detach(request).await {
                 tracing::debug!("cannot report that a container has left a network: {}", error.message());
             }

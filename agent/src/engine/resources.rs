@@ -11,6 +11,7 @@ use hoist_proto::{
     spec::{ClusterNetwork, ClusterVolume, ENCRYPTED, IpamPool, NetworkSpec, OVERLAY},
 };
 use hoist_toolbox::chain;
+use hoist_toolbox::task;
 use tokio::sync::{Mutex, Notify};
 
 use crate::progress::Progress;
@@ -155,7 +156,7 @@ impl Resources {
         let _making = self.inner.making.lock().await;
         let (volumes, record) = (self.inner.engine.volumes().clone(), record.clone());
         let progress = self.inner.progress.clone();
-        let made = tokio::task::spawn_blocking(move || {
+        let made = task::spawn_blocking(move || {
             let name = &record.spec.name;
             match volumes.inspect(name) {
                 Ok(_) => return Ok(()),
@@ -228,7 +229,7 @@ impl Resources {
     async fn try_drop_volume(&self, pending: &mut Pending, record: ClusterVolume, first: bool) {
         let (volumes, name) = (self.inner.engine.volumes().clone(), record.spec.name.clone());
         let resource = format!("Volume {name}");
-        let removed = tokio::task::spawn_blocking(move || volumes.remove(&name)).await;
+        let removed = task::spawn_blocking(move || volumes.remove(&name)).await;
         match removed {
             Ok(Ok(()) | Err(hoist_volume::Error::NotFound(_))) => {
                 self.inner.progress.resource(&resource, "Removed", None);

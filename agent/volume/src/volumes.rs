@@ -8,6 +8,7 @@ use hoist_proto::clock::{Clock, SystemClock};
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::VolumeSpec;
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use crate::model::{PruneOptions, PruneReport, Record, Volume};
@@ -63,7 +64,7 @@ impl Volumes {
                 continue;
             }
             let record = std::fs::read(dir.path().join(RECORD)).ok();
-            let record = record.and_then(|json| serde_json::from_slice::<Record>(&json).ok());
+            let record = record.and_then(|json| json::from_slice::<Record>(&json).ok());
             let mut volume = record.map_or_else(|| new_volume(name.clone(), VolumeSpec::default()), |r| r.volume);
             volume.name.clone_from(&name);
             volume.mountpoint = data;

@@ -7,6 +7,7 @@ use hoist_build::{
     BuildRequest, Context, Credentials, NamedContext, NetworkChoice, Output, Secret,
     dockerfile::{self, Dockerfile, GlobalScope, Plan, Platform},
 };
+use hoist_toolbox::Gather;
 
 use super::{Builds, ReadyContext};
 use crate::{
@@ -143,15 +144,15 @@ pub fn request(builds: &Builds, order: BuildOrder) -> Result<Ordered, ApiError> 
         index_annotations: order.index_annotations,
         platforms: order.platforms,
         no_cache: order.no_cache,
-        no_cache_filter: order.no_cache_filter.into_iter().collect(),
+        no_cache_filter: order.no_cache_filter.into_iter().into_set(),
         pull: order.pull,
         network: network(&order.network),
         extra_hosts: order.extra_hosts,
         shm_size: order.shm_size,
         ulimits: order.ulimits,
         cgroup_parent: order.cgroup_parent.filter(|parent| !parent.is_empty()),
-        secrets: secrets.collect::<Result<_, _>>()?,
-        ssh: order.ssh.into_iter().map(|(id, path)| (id, PathBuf::from(path))).collect(),
+        secrets: secrets.try_into_map()?,
+        ssh: order.ssh.into_iter().map(|(id, path)| (id, PathBuf::from(path))).into_map(),
         entitlements: order
             .allow
             .iter()

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use hoist_build::{Attestations, CacheLocation, Provenance, dockerfile::is_dockerfile};
 use hoist_proto::{spec::Resources, unit};
+use hoist_toolbox::json;
 use serde::Deserialize;
 
 use super::{graph, words::control::Definition};
@@ -180,7 +181,7 @@ fn attribute(wish: &mut Wish, key: &str, value: String, inputs: &Inputs) -> Resu
         "hostname" => drop(order.args.insert("BUILDKIT_SANDBOX_HOSTNAME".to_owned(), value)),
         "cache-imports" => {
             let imports: Option<Vec<CacheImport>> =
-                serde_json::from_str(&value).map_err(|error| format!("invalid cache-imports: {error}"))?;
+                json::from_str(&value).map_err(|error| format!("invalid cache-imports: {error}"))?;
             let imports = imports.into_iter().flatten().map(|one| (one.r#type, one.attrs.unwrap_or_default()));
             add_caches(&mut order.cache_from, imports);
         }

@@ -7,6 +7,8 @@ use std::{
 };
 
 use hoist_image::Digest;
+use hoist_toolbox::json;
+use hoist_toolbox::task;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt, sync::mpsc::channel};
@@ -100,7 +102,7 @@ async fn document<T: serde::de::DeserializeOwned>(
         return Err(wrong(&format!("it is larger than {LARGEST_DOCUMENT} bytes")));
     }
     let bytes = std::fs::read(&path).map_err(|error| wrong(&error))?;
-    Ok((size, serde_json::from_slice(&bytes).map_err(|error| wrong(&error))?))
+    Ok((size, json::from_slice(&bytes).map_err(|error| wrong(&error))?))
 }
 
 /// Fetches a blob and returns its file. The content is verified where it is used.
@@ -134,11 +136,10 @@ pub async fn send(session: &Session, to: &str, layout: &Path) -> Result<Value, S
     }
     let damaged = |error: &dyn std::fmt::Display| format!("cannot read the cache in {}: {error}", layout.display());
     let json = |path: PathBuf| std::fs::read(path).map_err(|error| damaged(&error));
-    let index: Index = serde_json::from_slice(&json(layout.join("index.json"))?).map_err(|error| damaged(&error))?;
+    let index: Index = json::from_slice(&json(layout.join("index.json"))?).map_err(|error| damaged(&error))?;
     let entry = index.manifests.into_iter().next().ok_or_else(|| damaged(&"its index is empty"))?;
     let digest = Part::deserialize(&entry).map_err(|error| damaged(&error))?.digest;
-    let manifest: Manifest =
-        serde_json::from_slice(&json(blob_path(layout, &digest))?).map_err(|error| damaged(&error))?;
+    let manifest: Manifest = json::from_slice(&json(blob_path(layout, &digest))?).map_err(|error| damaged(&error))?;
     // Send every blob before those that refer to it.
     for blob in manifest.layers.iter().chain(&manifest.config).map(|part| &part.digest).chain([&digest]) {
         let sent = write(session, store(to)?, blob, blob_path(layout, blob)).await;
@@ -168,7 +169,7 @@ async fn write(session: &Session, store: MetadataMap, digest: &Digest, path: Pat
         Err(status) if known(&status) => return Ok(()),
         answers => answers?,
     };
-    let reading = tokio::task::spawn_blocking(move || {
+    let reading = task::spawn_blocking(move || {
         let mut offset = 0;
         loop {
             let mut data = vec![0; PIECE];

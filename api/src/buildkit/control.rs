@@ -1,6 +1,6 @@
 //! `POST /grpc`: BuildKit's services on an upgraded connection.
 
-use std::{collections::HashMap, io, pin::Pin, sync::Arc};
+use std::{collections::HashMap, pin::Pin, sync::Arc};
 
 use axum::{
     extract::{Request, State as With},
@@ -9,9 +9,12 @@ use axum::{
 use futures_util::{Stream, StreamExt, stream};
 use hoist_build::{Attestations, BuildResult, PruneOptions, dockerfile::describe::Description};
 use hoist_image::RemoveOptions;
+use hoist_link::Connection;
+use hoist_toolbox::Gather;
+use hoist_toolbox::task::Tracked;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, transport::server::Connected};
+use tonic::{Status, service::Routes, transport::Server};
 
 use super::{
     attributes::{self, Inputs, Wish},
@@ -53,11 +56,6 @@ const PIPE: usize = 256 << 10;
 /// Bytes of a session per message.
 const PIECE: usize = 32 << 10;
 
-impl Connected for Line {
-    type ConnectInfo = ();
-    fn connect_info(&self) {}
-}
-
 /// Handles `POST /grpc`.
 ///
 /// # Errors
@@ -73,18 +71,16 @@ pub async fn grpc(With(state): With<State>, request: Request) -> Result<Response
     Ok(hijack.answer("application/vnd.docker.raw-stream", &tasks, move |taken| async move {
         let gone = CancellationToken::new();
         let line = Line::new(taken, &gone);
-        let lines = stream::iter([Ok::<_, io::Error>(line)]).chain(stream::pending());
+        let lines = stream::iter([Ok(Connection::anonymous(line))]).chain(stream::pending());
         let end = async move {
             tokio::select! {
                 () = gone.cancelled() => {}
                 () = stop.cancelled() => {}
             }
         };
-        let served = tonic::transport::Server::builder()
-            .add_service(ControlServer::new(Service { state: state.clone() }))
-            .add_service(LlbBridgeServer::new(Gateway { state }))
-            .serve_with_incoming_shutdown(lines, end)
-            .await;
+        let routes = Routes::new(ControlServer::new(Service { state: state.clone() }))
+            .add_service(LlbBridgeServer::new(Gateway { state }));
+        let served = hoist_link::grpc::serve(Server::builder(), routes, Box::pin(lines), Box::pin(end)).await;
         if let Err(error) = served {
             tracing::debug!(%error, "a BuildKit connection failed");
         }
@@ -198,7 +194,7 @@ pub async fn carry_out(state: &State, solve: &Arc<Solve>, question: Question) ->
 
 fn wish(request: &SolveRequest, question: Question) -> Result<Wish, String> {
     let mut wish = attributes::frontend(question.attributes, &question.inputs)?;
-    let map = |attrs: &std::collections::HashMap<String, String>| attrs.clone().into_iter().collect();
+    let map = |attrs: &std::collections::HashMap<String, String>| attrs.clone().into_iter().into_map();
     let mut exporters: Vec<_> = request.exporters.iter().map(|one| (one.r#type.clone(), map(&one.attrs))).collect();
     if exporters.is_empty() && !request.exporter.is_empty() {
         exporters.push((request.exporter.clone(), map(&request.exporter_attrs)));
@@ -209,7 +205,7 @@ fn wish(request: &SolveRequest, question: Question) -> Result<Wish, String> {
         wish.order.attestations = Attestations::default();
     }
     let cache = request.cache.clone().unwrap_or_default();
-    let pair = |entry: CacheOptionsEntry| (entry.r#type, entry.attrs.into_iter().collect());
+    let pair = |entry: CacheOptionsEntry| (entry.r#type, entry.attrs.into_iter().into_map());
     attributes::add_caches(&mut wish.order.cache_to, cache.exports.into_iter().map(pair));
     let imports = cache.imports.into_iter().chain(question.caches);
     attributes::add_caches(&mut wish.order.cache_from, imports.map(pair));
@@ -317,10 +313,10 @@ impl Control for Service {
         let (reader, writer) = tokio::io::split(ours);
         let taken = Taken { reader: Box::pin(reader), writer: Box::pin(writer) };
         let (sessions, stop) = (self.state.builds.sessions.clone(), self.state.stop.clone());
-        self.state.tasks.spawn(async move { sessions.keep(&id, &headers, taken, stop).await });
+        self.state.tasks.start(async move { sessions.keep(&id, &headers, taken, stop).await });
         let (mut reader, mut writer) = tokio::io::split(theirs);
         let mut heard = request.into_inner();
-        self.state.tasks.spawn(async move {
+        self.state.tasks.start(async move {
             while let Ok(Some(message)) = heard.message().await {
                 if writer.write_all(&message.data).await.is_err() {
                     break;

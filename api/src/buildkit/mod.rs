@@ -33,15 +33,15 @@ mod work;
 mod words {
     #![allow(missing_docs, clippy::doc_markdown)]
     pub mod control {
-        tonic::include_proto!("moby.buildkit.v1");
+        include!("words/generated/moby.buildkit.v1.rs");
         // The generated code expects the other messages here.
         pub mod frontend {
-            tonic::include_proto!("moby.buildkit.v1.frontend");
+            include!("words/generated/moby.buildkit.v1.frontend.rs");
         }
     }
     pub use control::frontend as gateway;
     pub mod session {
-        tonic::include_proto!("moby.buildkit.session");
+        include!("words/generated/moby.buildkit.session.rs");
     }
 }
 

@@ -12,6 +12,7 @@ use hoist_build::{
     BuildError, Credentials, Keychain,
     dockerfile::{Dockerfile, Kind, MountKind, Plan},
 };
+use hoist_toolbox::task::{self, Tracked};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{UnixListener, UnixStream},
@@ -137,12 +138,12 @@ pub async fn agents(
             .map_err(|error| ApiError::internal(format!("cannot create {}: {error}", path.display())))?;
         sockets.insert(id.clone(), path.to_string_lossy().into_owned());
         let (session, id) = (Arc::clone(session), id.clone());
-        tasks.push(AbortOnDropHandle::new(tokio::spawn(async move {
+        tasks.push(AbortOnDropHandle::new(task::spawn(async move {
             let (open, stop) = (TaskTracker::new(), CancellationToken::new());
             let _stop = stop.clone().drop_guard();
             while let Ok((stream, _)) = listener.accept().await {
                 let (session, id) = (Arc::clone(&session), id.clone());
-                open.spawn(stop.clone().run_until_cancelled_owned(async move { forward(&session, &id, stream).await }));
+                open.start(stop.clone().run_until_cancelled_owned(async move { forward(&session, &id, stream).await }));
             }
         })));
     }

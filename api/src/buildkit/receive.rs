@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use hoist_build::context::{ContextStore, Entry, EntryKind, Lease, Manifest};
+use hoist_toolbox::task;
 use tokio::{
     io::AsyncWriteExt,
     sync::mpsc::{Sender, channel},
@@ -178,10 +179,10 @@ pub async fn directory(
     let key = format!("session:{}:{}", session.shared_key, part.name);
     let (store, manifest) = (store.clone(), Manifest { entries });
     let sizes: Vec<(String, u64)> = manifest.entries.iter().map(|entry| (entry.path.clone(), size(entry))).collect();
-    let incoming = tokio::task::spawn_blocking(move || store.begin(&key, manifest)).await.map_err(stopped)??;
+    let incoming = task::spawn_blocking(move || store.begin(&key, manifest)).await.map_err(stopped)??;
     let missing = incoming.missing();
     let (reader, mut writer) = tokio::io::duplex(512 << 10);
-    let receiving = tokio::task::spawn_blocking(move || {
+    let receiving = task::spawn_blocking(move || {
         incoming.receive(&mut std::io::BufReader::with_capacity(64 << 10, SyncIoBridge::new(reader)))
     });
     let sending = async {

@@ -11,10 +11,13 @@ use std::{
 
 use axum::{
     extract::{Request, State as With},
-    http::{HeaderMap, Uri, uri::PathAndQuery},
+    http::{HeaderMap, uri::PathAndQuery},
     response::Response,
 };
-use hyper_util::rt::TokioIo;
+use hoist_link::{
+    Connection,
+    grpc::{self, Connect},
+};
 use prost::Message;
 use tokio::{
     io::{AsyncRead, AsyncWrite, Join, ReadBuf},
@@ -101,9 +104,9 @@ impl Session {
         let methods = headers.get_all(METHOD).iter().filter_map(|value| value.to_str().ok());
         let gone = CancellationToken::new();
         let line = Mutex::new(Some(Line::new(taken, &gone)));
-        let connector = tower::service_fn(move |_: Uri| {
+        let connect: Connect = Arc::new(move || {
             let line = line.lock().unwrap_or_else(PoisonError::into_inner).take();
-            async move { line.map(TokioIo::new).ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)) }
+            Box::pin(async move { line.map(Connection::anonymous).ok_or_else(|| io::ErrorKind::NotConnected.into()) })
         });
         let endpoint = Endpoint::from_static("http://session")
             .initial_stream_window_size(WINDOW)
@@ -111,7 +114,7 @@ impl Session {
         Ok(Self {
             shared_key: text(SHARED_KEY),
             methods: methods.map(str::to_lowercase).collect(),
-            channel: endpoint.connect_with_connector(connector).await?,
+            channel: grpc::channel(endpoint, connect).await?,
             gone,
         })
     }

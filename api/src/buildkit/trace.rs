@@ -9,6 +9,7 @@ use axum::{
 };
 use base64::Engine as _;
 use bytes::Bytes;
+use hoist_toolbox::json;
 use prost::Message;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -112,8 +113,9 @@ fn wish(headers: &HeaderMap, query: &Params) -> Result<Wish, ApiError> {
         .map(str::to_owned);
     let mut wish = Wish { order, files, numbers: Vec::new() };
     let exporters: Option<Vec<Exporter>> = match query.text("outputs").filter(|text| !text.is_empty()) {
-        Some(text) => serde_json::from_str(text)
-            .map_err(|error| ApiError::bad_request(format!("invalid value of outputs: {error}")))?,
+        Some(text) => {
+            json::from_str(text).map_err(|error| ApiError::bad_request(format!("invalid value of outputs: {error}")))?
+        }
         None => None,
     };
     let mut exporters: Vec<_> =

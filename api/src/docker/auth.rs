@@ -1,9 +1,6 @@
 //! Credentials in requests, and `POST /auth`.
 
-use axum::{
-    Json,
-    http::{HeaderMap, StatusCode},
-};
+use axum::http::{HeaderMap, StatusCode};
 use base64::{
     Engine as _, alphabet,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
@@ -11,6 +8,7 @@ use base64::{
 use hoist_image::Credentials;
 use hoist_proto::spec::RegistryAuth;
 
+use crate::json::Json;
 use crate::{
     body::{self, JsonBody},
     dto::{image::AuthConfig, system::AuthResponse},

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use axum::{Json, extract::State as With};
+use axum::extract::State as With;
 use hoist_engine::{Container, ListOptions};
 use hoist_image::{ImageSummary, ListFilter};
 use hoist_proto::clock::Timestamp;
+use hoist_toolbox::Gather;
 
 use super::{containers::list::sized_summary, images, volumes};
+use crate::json::Json;
 use crate::{
     State,
     dto::{
@@ -23,7 +25,7 @@ use crate::{
 };
 
 pub async fn usage(With(state): With<State>, version: ApiVersion, params: Params) -> Result<Json<DiskUsage>, ApiError> {
-    let kinds: BTreeSet<&str> = params.all("type").collect();
+    let kinds: BTreeSet<&str> = params.all("type").into_set();
     if let Some(bad) = kinds.iter().find(|kind| !matches!(**kind, "container" | "image" | "volume" | "build-cache")) {
         return Err(ApiError::bad_request(format!("unknown object type: {bad}")));
     }

@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, str::FromStr};
 
 use axum::{
-    Json,
     extract::{Path, State as With},
     http::StatusCode,
 };
@@ -12,6 +11,7 @@ use hoist_engine::Actor;
 use hoist_manager::control::{FileChange, StoredFile};
 use hoist_proto::spec::DriverChoice;
 
+use crate::json::Json;
 use crate::{
     State,
     body::JsonBody,

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use axum::{Json, extract::State as With};
+use axum::extract::State as With;
 use hoist_engine::{ListOptions, OciRuntime, Status};
+use hoist_toolbox::Gather;
 use hoist_toolbox::blocking;
 
 use super::ping;
+use crate::json::Json;
 use crate::{
     State,
     dto::system::{
@@ -32,7 +34,7 @@ pub async fn info(
     let runtimes = state.engine.runtimes();
     let default_runtime = versioned.runtime(runtimes.default_name()).to_owned();
     let mut known_runtimes: BTreeMap<String, RuntimeInfo> =
-        runtimes.list().into_iter().map(|(name, runtime)| (name, runtime_info(runtime))).collect();
+        runtimes.list().into_iter().map(|(name, runtime)| (name, runtime_info(runtime))).into_map();
     if let Some(own) = known_runtimes.get(runtimes.default_name()).cloned() {
         known_runtimes.entry(default_runtime.clone()).or_insert(own);
     }

@@ -7,14 +7,15 @@ pub use spanning::to_leader;
 use std::collections::BTreeMap;
 
 use axum::{
-    Json,
     extract::{Path, State as With},
     http::StatusCode,
 };
 use hoist_engine::Actor;
 use hoist_network::{Endpoint, Network, Subnet};
 use hoist_proto::spec::{IpamPool, IpamSpec, NetworkSpec, OVERLAY};
+use hoist_toolbox::Gather;
 
+use crate::json::Json;
 use crate::{
     State,
     body::JsonBody,
@@ -146,7 +147,7 @@ fn show_ipam(spec: &IpamSpec, pools: &[IpamPool]) -> dto::Ipam {
         subnet: pool.subnet.clone().unwrap_or_default(),
         ip_range: pool.ip_range.clone().unwrap_or_default(),
         gateway: pool.gateway.map(|address| address.to_string()).unwrap_or_default(),
-        auxiliary: pool.aux_addresses.iter().map(|(name, ip)| (name.clone(), ip.to_string())).collect(),
+        auxiliary: pool.aux_addresses.iter().map(|(name, ip)| (name.clone(), ip.to_string())).into_map(),
     };
     dto::Ipam {
         driver: if spec.driver.is_empty() { "default".to_owned() } else { spec.driver.clone() },
@@ -306,5 +307,5 @@ pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<dto:
 async fn attached(state: &State) -> Result<std::collections::BTreeSet<String>, ApiError> {
     let options = hoist_engine::ListOptions { all: true, ..hoist_engine::ListOptions::default() };
     let containers = state.engine.list(options).await?;
-    Ok(containers.into_iter().flat_map(|one| one.spec.networks).map(|network| network.network).collect())
+    Ok(containers.into_iter().flat_map(|one| one.spec.networks).map(|network| network.network).into_set())
 }

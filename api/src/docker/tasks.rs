@@ -2,16 +2,15 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use axum::{
-    Json,
-    extract::{Path, State as With},
-};
+use axum::extract::{Path, State as With};
 use hoist_manager::control::Control;
 use hoist_proto::{
     id::{NetworkId, ServiceId},
     spec::{ClusterNetwork, Service, Task, TaskState},
 };
+use hoist_toolbox::Gather;
 
+use crate::json::Json;
 use crate::{
     State,
     docker::swarm,
@@ -46,7 +45,7 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
         services.iter().flat_map(|service| control.tasks_of(service)).collect()
     };
     let known: BTreeMap<ServiceId, Arc<Service>> =
-        control.services().into_iter().map(|service| (service.id.clone(), service)).collect();
+        control.services().into_iter().map(|service| (service.id.clone(), service)).into_map();
     let fits = |task: &Arc<Task>| {
         let service = known.get(&task.service);
         let current = service.is_some_and(|service| service.spec_hash == task.spec_hash);
@@ -62,7 +61,7 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
 
 /// Returns the networks that tasks can use, by id.
 fn networks(control: &Control) -> BTreeMap<NetworkId, Arc<ClusterNetwork>> {
-    control.networks().into_iter().map(|network| (network.id.clone(), network)).collect()
+    control.networks().into_iter().map(|network| (network.id.clone(), network)).into_map()
 }
 
 fn fits(task: &Task, service: Option<&Service>, filters: &Filters) -> bool {

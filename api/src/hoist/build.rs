@@ -3,7 +3,6 @@
 use std::{os::fd::AsFd, sync::Arc};
 
 use axum::{
-    Json,
     body::Body,
     extract::{Path, State as With},
     http::{StatusCode, header},
@@ -20,9 +19,13 @@ use hoist_build::{
 };
 use hoist_image::archive::{ArchiveOptions, archive as pack};
 use hoist_toolbox::blocking;
+use hoist_toolbox::json;
+use hoist_toolbox::task;
 use serde::{Deserialize, Serialize};
 use tokio_util::io::SyncIoBridge;
 
+use crate::body::ExactBody;
+use crate::json::Json;
 use crate::{
     State,
     build::{self, Asking, ReadyContext, Run, Waiting},
@@ -48,7 +51,7 @@ pub async fn begin(With(state): With<State>, params: Params, body: Body) -> Resu
         .map_err(|error| ApiError::bad_request(format!("cannot read the list of files: {error}")))?;
     let builds = state.builds.clone();
     blocking(move || {
-        let manifest: Manifest = serde_json::from_slice(&bytes)
+        let manifest: Manifest = json::from_slice(&bytes)
             .map_err(|error| ApiError::bad_request(format!("invalid list of files: {error}")))?;
         let incoming = builds.contexts.begin(&key, manifest)?;
         let missing = incoming.missing();
@@ -118,8 +121,8 @@ pub async fn build(With(state): With<State>, body: Body) -> Result<Response, Api
     let bytes = axum::body::to_bytes(body, 64 << 20)
         .await
         .map_err(|error| ApiError::bad_request(format!("cannot read the build order: {error}")))?;
-    let order: BuildOrder = serde_json::from_slice(&bytes)
-        .map_err(|error| ApiError::bad_request(format!("invalid build order: {error}")))?;
+    let order: BuildOrder =
+        json::from_slice(&bytes).map_err(|error| ApiError::bad_request(format!("invalid build order: {error}")))?;
     let lines = async_stream::stream! {
         match checks(&state, &order).await {
             Err(failure) => yield line(&BuildLine::Error(failure)),
@@ -193,7 +196,7 @@ fn carry_out(state: State, order: BuildOrder) -> impl futures_util::Stream<Item 
 pub async fn login(
     With(state): With<State>,
     Path(id): Path<String>,
-    Json(answer): Json<LoginAnswer>,
+    ExactBody(answer): ExactBody<LoginAnswer>,
 ) -> Result<StatusCode, ApiError> {
     match state.builds.take(&id)? {
         Waiting::Login(build) => {
@@ -252,7 +255,7 @@ pub async fn output(With(state): With<State>, Path((id, index)): Path<(String, u
     let meta = fs_err::tokio::metadata(&path).await.map_err(|error| ApiError::internal(error.to_string()))?;
     if meta.is_dir() {
         let (writer, ours) = tokio::io::duplex(256 << 10);
-        let work = tokio::task::spawn_blocking(move || {
+        let work = task::spawn_blocking(move || {
             let _kept = scratch;
             let root = std::fs::File::open(&path)?;
             let options = ArchiveOptions { name: b"output".to_vec(), ..ArchiveOptions::default() };

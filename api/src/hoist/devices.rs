@@ -5,7 +5,6 @@ mod nodes;
 use std::os::unix::fs::MetadataExt;
 
 use axum::{
-    Json,
     body::Body,
     extract::{Request, State as With},
     http::{Method, StatusCode, header},
@@ -14,9 +13,11 @@ use axum::{
 use hoist_device::{Device, Kind};
 use hoist_proto::spec::{DeviceFigures, DeviceProcess, DeviceUse};
 use hoist_toolbox::blocking;
+use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::json::Json;
 use crate::{
     State, body::JsonBody, dto::device::Devices as Listed, error::ApiError, params::Params, peer::Peer, proxy::to_node,
 };
@@ -126,7 +127,7 @@ async fn here(state: &State) -> Result<Listed, ApiError> {
         for device in &kind.devices {
             let figures = measured.iter().find(|one| one.kind == kind.name && one.name == device.name);
             let seen = show(state, kind, device, &node, figures.map(|one| one.figures.clone())).await;
-            shown.push(serde_json::to_value(seen).map_err(|error| ApiError::internal(error.to_string()))?);
+            shown.push(json::to_value(&seen).map_err(|error| ApiError::internal(error.to_string()))?);
         }
     }
     Ok(Listed { devices: shown, warnings: inventory.warnings })

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use axum::{
-    Json,
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode},
 };
@@ -12,6 +11,7 @@ use hoist_proto::spec::{
     Cron, CronSpec, Job, JobChange, JobRequest, JobSpec, QueueNode, QueueSpec, Submitted, Task, UsageRow,
 };
 
+use crate::json::Json;
 use crate::{State, body::ExactBody, docker::auth, error::ApiError, params::Params, peer::Peer, proxy::said_on};
 
 /// `GET /hoist/v1/jobs`; with `me=true` only the caller's jobs.

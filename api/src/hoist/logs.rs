@@ -8,11 +8,13 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use axum::{Json, extract::State as With, http::Uri};
+use axum::{extract::State as With, http::Uri};
 use futures_util::{StreamExt, future::join_all, stream};
 use hoist_engine::{Container, ErrorKind, ListOptions, LogEntry, LogSearch, StreamKind};
 use hoist_proto::{id::ContainerId, label, spec::Node};
+use hoist_toolbox::Order;
 
+use crate::json::Json;
 use crate::{
     State,
     dto::log::{Found, Line},
@@ -41,7 +43,7 @@ pub async fn search(With(state): With<State>, params: Params, uri: Uri) -> Resul
     let mut found = here(&state, &params, &search).await?;
     if params.text("nodes") == Some("all") {
         add_others(&state, &mut found, &uri).await?;
-        found.lines.sort_by(|a, b| b.time.cmp(&a.time));
+        found.lines.order_by(|a, b| b.time.cmp(&a.time));
     }
     found.more |= found.lines.len() > limit;
     found.lines.truncate(limit);
@@ -73,7 +75,7 @@ async fn here(state: &State, params: &Params, search: &Arc<LogSearch>) -> Result
         containers.retain(|container| Some(&container.id) == id.as_ref());
     }
     // If the time does not suffice for all, the newest lines are searched.
-    containers.sort_by_key(|container| std::cmp::Reverse(container.written));
+    containers.order_by_key(|container| std::cmp::Reverse(container.written));
     let at_once = std::thread::available_parallelism().map_or(2, usize::from);
     let mut found = Found { logs: containers.len(), ..Found::default() };
     let one = |container: Log| {
@@ -97,7 +99,7 @@ async fn here(state: &State, params: &Params, search: &Arc<LogSearch>) -> Result
             Err(error) => found.warnings.push(format!("cannot search the log of {}: {error}", container.name)),
         }
     }
-    found.lines.sort_by(|a, b| b.time.cmp(&a.time));
+    found.lines.order_by(|a, b| b.time.cmp(&a.time));
     Ok(found)
 }
 

@@ -3,7 +3,6 @@
 pub mod containers;
 
 use axum::{
-    Json,
     body::Body,
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode, header},
@@ -17,7 +16,9 @@ use hoist_proto::spec::{
     UpRequest,
 };
 use hoist_store::{ProposeError, StoreError};
+use serde::Serialize;
 
+use crate::json::Json;
 use crate::{
     State,
     body::{ExactBody, JsonBody, OptionalBody},
@@ -68,9 +69,15 @@ pub async fn task(With(state): With<State>, Path(id): Path<String>) -> Result<Js
 }
 
 /// `GET /hoist/v1/tasks/{id}/explain`: explains why a task runs where it does, or why it waits.
-pub async fn explain(With(state): With<State>, Path(id): Path<String>) -> Result<Json<serde_json::Value>, ApiError> {
-    let (task, explanation, home) = state.control()?.explain(&id)?;
-    Ok(Json(serde_json::json!({ "task": task, "placement": explanation, "home": home })))
+pub async fn explain(With(state): With<State>, Path(id): Path<String>) -> Result<Response, ApiError> {
+    let (task, placement, home) = state.control()?.explain(&id)?;
+    #[derive(Serialize)]
+    struct Explained<T, P, H> {
+        task: T,
+        placement: P,
+        home: H,
+    }
+    Ok(Json(Explained { task, placement, home }).into_response())
 }
 
 /// `GET /hoist/v1/events`: every change of every task.

@@ -4,6 +4,7 @@
 
 use bytes::{Bytes, BytesMut};
 use hoist_engine::{Attached, EngineError, TerminalSize};
+use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -129,7 +130,7 @@ impl Session {
                     Ok(Some((frames::STDIN, data))) => {
                         let _ = queue.send(data).await;
                     }
-                    Ok(Some((frames::EVENT, json))) => match serde_json::from_slice(&json) {
+                    Ok(Some((frames::EVENT, json))) => match json::from_slice(&json) {
                         Ok(order) => obey(order).await,
                         Err(err) => tracing::debug!("ignoring an invalid order of a client: {err}"),
                     },

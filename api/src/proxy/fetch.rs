@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::{body::Body, extract::Request, http::StatusCode, response::Response};
 use hoist_proto::spec::{Node, NodeState};
+use hoist_toolbox::json;
 use serde::de::DeserializeOwned;
 
 use super::to_node;
@@ -22,7 +23,7 @@ pub async fn json<T: DeserializeOwned>(state: &State, node: &Node, path: &str) -
     let asked = async {
         let answer = open(state, node, path).await?;
         let body = axum::body::to_bytes(answer.into_body(), LARGEST).await.map_err(|error| error.to_string())?;
-        serde_json::from_slice(&body).map_err(|error| error.to_string())
+        json::from_slice(&body).map_err(|error| error.to_string())
     };
     tokio::time::timeout(PATIENCE, asked).await.unwrap_or_else(|_| Err("it did not answer in time".into()))
 }

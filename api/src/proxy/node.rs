@@ -13,6 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use hoist_proto::{id::NodeId, spec::Task};
+use hoist_toolbox::json;
 use serde_json::Value;
 
 use super::{Named, to_node, was_passed};
@@ -82,7 +83,7 @@ async fn by_path(state: &State, request: Request) -> Result<Passed, ApiError> {
     }
     let (head, body) = response.into_parts();
     let bytes = read(body).await?;
-    let id = serde_json::from_slice::<Value>(&bytes).ok().and_then(|made| Some(made["Id"].as_str()?.to_owned()));
+    let id = json::from_slice::<Value>(&bytes).ok().and_then(|made| Some(made["Id"].as_str()?.to_owned()));
     if let Some(id) = id {
         state.remote_execs.remember(id, node);
     }
@@ -101,7 +102,7 @@ async fn by_body(state: &State, request: Request) -> Result<Passed, ApiError> {
     let path = request.uri().path().to_owned();
     let (head, body) = request.into_parts();
     let bytes = read(body).await?;
-    let asked = serde_json::from_slice::<Value>(&bytes).ok();
+    let asked = json::from_slice::<Value>(&bytes).ok();
     let found = match asked.as_ref().and_then(|asked| asked["container"].as_str()) {
         Some(name) => find(state, name).await,
         None => None,

@@ -9,6 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use hoist_manager::control::Control;
+use hoist_toolbox::json;
 
 use super::{Named, Place, node::read, passing, was_passed};
 use crate::{
@@ -81,7 +82,7 @@ pub(super) async fn container(named: Named, request: Request) -> Result<(Option<
         Named::InBody => {
             let (head, body) = request.into_parts();
             let bytes = read(body).await?;
-            let asked = serde_json::from_slice::<serde_json::Value>(&bytes).unwrap_or_default();
+            let asked = json::from_slice::<serde_json::Value>(&bytes).unwrap_or_default();
             let container = asked["container"].as_str().map(str::to_owned);
             Ok((container, Request::from_parts(head, bytes.into())))
         }

@@ -9,6 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::TryStreamExt;
+use hoist_toolbox::task::{Boxed, Tracked};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -30,6 +31,8 @@ pub struct Hijack {
     upgrade: Option<(OnUpgrade, HeaderValue)>,
     body: Body,
 }
+
+type Talk = Box<dyn FnOnce(Taken) -> Boxed<()> + Send>;
 
 /// The buffer size if a request has no upgrade, and its response's body is used instead.
 const BUFFER: usize = 64 << 10;
@@ -61,15 +64,19 @@ impl Hijack {
         tasks: &tokio_util::task::TaskTracker,
         talk: impl FnOnce(Taken) -> F + Send + 'static,
     ) -> Response {
+        self.respond(content_type, tasks, Box::new(|taken| Box::pin(talk(taken))))
+    }
+
+    fn respond(self, content_type: &'static str, tasks: &tokio_util::task::TaskTracker, talk: Talk) -> Response {
         let kind = (header::CONTENT_TYPE, HeaderValue::from_static(content_type));
         let Some((upgrade, name)) = self.upgrade else {
             let (ours, theirs) = tokio::io::simplex(BUFFER);
             let reader = StreamReader::new(self.body.into_data_stream().map_err(std::io::Error::other));
-            tasks.spawn(talk(Taken { reader: Box::pin(reader), writer: Box::pin(theirs) }));
+            tasks.start(talk(Taken { reader: Box::pin(reader), writer: Box::pin(theirs) }));
             return ([kind], Body::from_stream(ReaderStream::new(ours))).into_response();
         };
         let ours = name == OURS;
-        tasks.spawn(async move {
+        tasks.start(async move {
             match upgrade.await {
                 Ok(upgraded) => {
                     let parts = match upgraded.downcast::<TokioIo<Connection>>() {

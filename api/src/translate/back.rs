@@ -6,6 +6,7 @@ use hoist_engine::Container;
 use hoist_proto::spec::{
     ContainerSpec, Mount, MountKind, NamespaceMode, NetworkMode, Noted, PortSpec, RestartPolicy, SeccompChoice,
 };
+use hoist_toolbox::Gather;
 
 use crate::{
     dto::{
@@ -50,7 +51,7 @@ pub fn config(container: &Container, version: ApiVersion) -> Config {
         .iter()
         .chain(spec.mounts.iter().filter(|mount| is_anonymous(mount)).map(|mount| &mount.target))
         .map(|path| (path.clone(), Empty {}))
-        .collect();
+        .into_map();
     Config {
         hostname: effective.hostname.clone(),
         domainname: spec.domainname.clone().unwrap_or_default(),
@@ -58,7 +59,7 @@ pub fn config(container: &Container, version: ApiVersion) -> Config {
         attach_stdin: noted.attached[0],
         attach_stdout: noted.attached[1],
         attach_stderr: noted.attached[2],
-        exposed_ports: effective.exposed_ports.iter().map(|port| (port.clone(), Empty {})).collect(),
+        exposed_ports: effective.exposed_ports.iter().map(|port| (port.clone(), Empty {})).into_map(),
         tty: spec.tty,
         open_stdin: spec.open_stdin,
         stdin_once: spec.stdin_once,

@@ -8,6 +8,8 @@ use hoist_proto::{
     clock::Timestamp,
     spec::{NetworkAttachment, NetworkMode},
 };
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 
 use super::{back, time};
 use crate::{
@@ -121,7 +123,7 @@ pub fn ports(container: &Container) -> PortMap {
     if !container.state.status.is_up() {
         return PortMap::new();
     }
-    let mut map: PortMap = container.effective.exposed_ports.iter().map(|port| (port.clone(), None)).collect();
+    let mut map: PortMap = container.effective.exposed_ports.iter().map(|port| (port.clone(), None)).into_map();
     for port in &container.ports {
         let key = format!("{}/{}", port.container_port, port.protocol);
         map.entry(key)
@@ -143,7 +145,7 @@ pub fn networks(container: &Container, version: ApiVersion) -> BTreeMap<String, 
     let mut map: BTreeMap<String, EndpointSettings> = match alone {
         Some(name) => [(name.to_owned(), EndpointSettings::default())].into(),
         None if container.spec.networks.is_empty() => [("bridge".to_owned(), EndpointSettings::default())].into(),
-        None => container.spec.networks.iter().map(|asked| (asked.network.clone(), wish(asked))).collect(),
+        None => container.spec.networks.iter().map(|asked| (asked.network.clone(), wish(asked))).into_map(),
     };
     for endpoint in &container.endpoints {
         // The request may have named the network by its id.
@@ -314,7 +316,7 @@ fn port_list(container: &Container) -> Vec<PortSummary> {
             })),
         }
     }
-    list.sort_by(|a, b| (a.private, &a.protocol, &a.ip).cmp(&(b.private, &b.protocol, &b.ip)));
+    list.order_by(|a, b| (a.private, &a.protocol, &a.ip).cmp(&(b.private, &b.protocol, &b.ip)));
     list
 }
 

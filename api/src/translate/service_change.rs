@@ -4,6 +4,8 @@
 //! contains. So the client's version is compared with the one that it was shown, and only the differences are applied.
 
 use hoist_proto::spec::ServiceSpec;
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 use serde_json::{Map, Value};
 
 use super::service_back;
@@ -39,11 +41,11 @@ pub(super) fn apply(
 }
 
 fn json(value: &impl serde::Serialize) -> Result<Value, ApiError> {
-    serde_json::to_value(value).map_err(unreadable)
+    json::to_value(&value).map_err(unreadable)
 }
 
 fn parsed<T: serde::de::DeserializeOwned>(value: Value) -> Result<T, ApiError> {
-    serde_json::from_value(value).map_err(unreadable)
+    json::from_value(&value).map_err(unreadable)
 }
 
 fn unreadable(error: serde_json::Error) -> ApiError {
@@ -74,7 +76,7 @@ fn undo_habits(shown: &dto::ServiceSpec, asked: &mut dto::ServiceSpec) {
     }
     // New mounts come after the existing ones.
     let place = |target: &str| shown.mounts.iter().position(|there| there.target == target).unwrap_or(usize::MAX);
-    asked.mounts.sort_by_key(|mount| place(&mount.target));
+    asked.mounts.order_by_key(|mount| place(&mount.target));
 }
 
 /// Removes the parts that are equal in both: they do not change, even if a new service could not have them.

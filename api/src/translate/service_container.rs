@@ -2,6 +2,8 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hoist_proto::spec::{ContainerSpec, FileContent, FileMount, RestartPolicy, SeccompChoice, Security};
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 
 use super::{
     create::{healthcheck, text},
@@ -44,7 +46,7 @@ pub(super) fn apply(spec: &mut ContainerSpec, asked: dto::ContainerSpec) -> Resu
     spec.read_only = asked.read_only;
     spec.mounts = asked.mounts.iter().map(task_mount).collect::<Result<_, _>>()?;
     let mut targets: Vec<&String> = spec.mounts.iter().map(|mount| &mount.target).collect();
-    targets.sort();
+    targets.order();
     if let Some(pair) = targets.windows(2).find(|pair| pair[0] == pair[1]) {
         return Err(ApiError::bad_request(format!("ContainerSpec: duplicate mount point: {}", pair[0])));
     }
@@ -150,9 +152,9 @@ fn privileges(security: &mut Security, asked: dto::Privileges) -> Result<(), Api
                 "unconfined" => SeccompChoice::Unconfined,
                 "custom" => {
                     let bytes = STANDARD.decode(&seccomp.profile).ok();
-                    let profile = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).filter(|text| {
-                        serde_json::from_str::<serde_json::Value>(text).is_ok_and(|value| value.is_object())
-                    });
+                    let profile = bytes
+                        .and_then(|bytes| String::from_utf8(bytes).ok())
+                        .filter(|text| json::from_str::<serde_json::Value>(text).is_ok_and(|value| value.is_object()));
                     SeccompChoice::Profile(profile.ok_or_else(|| {
                         ApiError::bad_request("Seccomp.Profile must be a JSON profile encoded as base64")
                     })?)

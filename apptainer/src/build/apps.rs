@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use fs_err as fs;
+use hoist_toolbox::json;
 
 use super::definition::App;
 use super::{files, script_text};
@@ -45,7 +46,7 @@ pub(super) fn add(apps: &[App], root: &Path) -> Result<String> {
         }
         let mut labels = Labels::from([("SCIF_APP_NAME".to_owned(), name.clone())]);
         labels.extend(app.labels.clone());
-        fs::write(root.join(&base).join("scif/labels.json"), serde_json::to_vec_pretty(&labels)?)?;
+        fs::write(root.join(&base).join("scif/labels.json"), json::to_string_pretty(&labels)?)?;
         for (source, target) in &app.files {
             // Relative to the app's directory. Without a target, the file keeps its path there.
             let is_plain = !source.contains(['*', '?', '[']) && !source.starts_with("..");

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use hoist_toolbox::Gather;
+
 use crate::container::app;
 
 /// One stage of a definition: everything from a `Bootstrap:` line to the next.
@@ -257,7 +259,7 @@ pub(crate) fn labels(text: &str) -> BTreeMap<String, String> {
         let (name, value) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
         (name.to_owned(), value.trim().to_owned())
     };
-    lines.map(pair).collect()
+    lines.map(pair).into_map()
 }
 
 /// Splits a line at spaces that are not in quotes.

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use hoist_toolbox::Order;
 use nix::unistd::{Group, User, getgroups};
 
 use super::points::find;
@@ -49,7 +50,7 @@ impl Account {
     pub fn groups(&self, image: &Path) -> Vec<u8> {
         let mut groups = vec![self.group];
         groups.extend(getgroups().unwrap_or_default().into_iter().map(|group| group.as_raw()));
-        groups.sort_unstable();
+        groups.order();
         groups.dedup();
         let named = groups.iter().filter_map(|id| Group::from_gid((*id).into()).ok().flatten());
         let named: Vec<(String, u32)> = named.map(|group| (group.name, group.gid.as_raw())).collect();

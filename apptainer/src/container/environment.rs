@@ -5,6 +5,9 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
+
 use super::app;
 use super::script::{self, Variables, is_name};
 use crate::args::Flags;
@@ -96,7 +99,7 @@ impl Request {
             host.insert("LANG".into(), "C".into());
         }
         let text = |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
-        let of_host: Variables = std::env::vars_os().filter_map(text).collect();
+        let of_host: Variables = std::env::vars_os().filter_map(text).into_map();
         for path in &flags.env_file {
             let text = fs_err::read_to_string(path)?;
             let found = script::assigned(&text, &of_host)
@@ -202,7 +205,7 @@ fn assignments(text: &str) -> Result<Variables> {
             }
         }
     }
-    Ok(found.into_iter().collect())
+    Ok(found.into_iter().into_map())
 }
 
 /// Adds the variables that the image's scripts set.
@@ -217,7 +220,7 @@ fn of_image(variables: &mut Variables) -> Result<()> {
         let is_script = path.extension().is_some_and(|end| end == "sh") || name(path) == "environment";
         is_script && path.is_file() && !OWN_SCRIPTS.contains(&name(path).as_str())
     });
-    scripts.sort();
+    scripts.order();
     source(&scripts, variables)?;
     // The image's directories come first, followed by default ones that it does not list.
     let path = variables.remove("PATH").unwrap_or_default();

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use hoist_image::{AnyManifest, Descriptor, ImageConfig, Index, Platform, decompress};
+use hoist_toolbox::json;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -44,7 +45,7 @@ fn inside(root: &Path, name: &str) -> Result<PathBuf> {
 
 fn document<T: DeserializeOwned>(root: &Path, name: &str) -> Result<T> {
     let text = fs_err::read(inside(root, name)?)?;
-    serde_json::from_slice(&text).doing(|| format!("{name} in the image is malformed"))
+    json::from_slice(&text).doing(|| format!("{name} in the image is malformed"))
 }
 
 /// Reads an image from the files of `docker save`; `name` selects one of several.

@@ -6,6 +6,8 @@ use std::path::Path;
 
 use fs_err as fs;
 use hoist_image::ContainerConfig;
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
 
 use crate::container::script::{is_name, quoted};
 use crate::failure::Result;
@@ -145,9 +147,9 @@ pub(crate) fn oci_words(runscript: &str) -> Option<(Vec<String>, Vec<String>)> {
 
 /// Parses the labels of an image.
 pub(crate) fn labels(text: &[u8]) -> Labels {
-    let values: BTreeMap<String, serde_json::Value> = serde_json::from_slice(text).unwrap_or_default();
+    let values: BTreeMap<String, serde_json::Value> = json::from_slice(text).unwrap_or_default();
     let text = |value: serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    values.into_iter().map(|(name, value)| (name, text(value))).collect()
+    values.into_iter().map(|(name, value)| (name, text(value))).into_map()
 }
 
 /// Returns the labels that describe how an image was built.
@@ -167,7 +169,7 @@ pub(crate) fn build_labels(header: &BTreeMap<String, String>, architecture: &str
 
 /// Writes the labels of an image.
 pub(crate) fn write_labels(root: &Path, labels: &Labels) -> Result<()> {
-    Ok(fs::write(root.join(DIRECTORY).join("labels.json"), serde_json::to_vec_pretty(labels)?)?)
+    Ok(fs::write(root.join(DIRECTORY).join("labels.json"), json::to_string_pretty(labels)?)?)
 }
 
 #[cfg(test)]

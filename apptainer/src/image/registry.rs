@@ -6,6 +6,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use hoist_image::{
     AnyManifest, Credentials, Descriptor, ImageConfig, Manifest, Options, Platform, Reference, Remote, RemoteManifest,
 };
+use hoist_toolbox::json;
 use hoist_toolbox::unit::format_bytes;
 use serde::Deserialize;
 
@@ -51,7 +52,7 @@ struct Client {
 impl Client {
     fn new(name: &Reference, registry: &Registry) -> Client {
         let text = std::fs::read(DAEMON_FILE).unwrap_or_default();
-        let mut file: DaemonFile = serde_json::from_slice(&text).unwrap_or_default();
+        let mut file: DaemonFile = json::from_slice(&text).unwrap_or_default();
         if registry.no_https {
             file.insecure_registries.push(name.domain().to_owned());
         }
@@ -116,8 +117,7 @@ impl Found {
     /// Downloads the layers that are not in the cache.
     pub async fn fetch(&self, cache: &Cache) -> Result<Fetched> {
         let config = self.client.remote.blob(&self.name, self.client.auth.clone(), &self.manifest.config).await?;
-        let config =
-            serde_json::from_slice(&config).doing(|| format!("the configuration of {}", self.name.familiar()))?;
+        let config = json::from_slice(&config).doing(|| format!("the configuration of {}", self.name.familiar()))?;
         let layers = self.blobs(&self.manifest.layers, cache).await?;
         Ok(Fetched { layers, config })
     }

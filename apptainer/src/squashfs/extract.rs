@@ -12,6 +12,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use hoist_toolbox::Order;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
 
 use super::read::{Data, FileData, Inode, Kind};
@@ -161,11 +162,11 @@ fn plan(tree: &Tree, data: &Data) -> Result<Vec<Job>, SquashError> {
         let at = data.fragments.get(fragment as usize).map_or(0, |found| found.0);
         jobs.push((at, Job::Files(Some(fragment), files)));
     }
-    single.sort_by_key(|index| tree.files[*index].data.start);
+    single.order_by_key(|index| tree.files[*index].data.start);
     for files in single.chunks(BATCH) {
         jobs.push((tree.files[files[0]].data.start, Job::Files(None, files.to_vec())));
     }
-    jobs.sort_by_key(|(at, _)| *at);
+    jobs.order_by_key(|(at, _)| *at);
     Ok(jobs.into_iter().map(|(_, job)| job).collect())
 }
 

@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use hoist_toolbox::Order;
+
 use super::codec::{Codec, deflate};
 use super::{MAGIC, METADATA, NONE_32, NONE_64, STORED, SUPERBLOCK, SquashError, kind, workers};
 
@@ -145,7 +147,7 @@ fn collect(source: &Path) -> Result<Vec<Node>, SquashError> {
         let entries = fs_err::read_dir(&path).map_err(SquashError::io("list", &path))?;
         let names: Result<Vec<_>, _> = entries.map(|entry| entry.map(|entry| entry.file_name())).collect();
         let mut names = names.map_err(SquashError::io("list", &path))?;
-        names.sort_unstable();
+        names.order();
         let first = nodes.len();
         for name in names {
             let path = path.join(&name);

@@ -1,9 +1,10 @@
 //! A stream of JSON values.
 
 use bytes::BytesMut;
+use hoist_toolbox::json;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::ClientError;
 
@@ -39,15 +40,24 @@ impl JsonLines {
     }
 
     fn take<T: DeserializeOwned>(&mut self) -> Result<Option<T>, ClientError> {
-        let mut values = serde_json::Deserializer::from_slice(&self.buffer).into_iter();
-        let value = match values.next() {
+        let Some(value) = self.take_text()? else { return Ok(None) };
+        json::from_slice(&value).map(Some).map_err(|source| self.wrong(source))
+    }
+
+    fn wrong(&self, source: serde_json::Error) -> ClientError {
+        ClientError::Answer { what: self.what.clone(), source }
+    }
+
+    /// Removes the next value from the buffer, if it is complete.
+    fn take_text(&mut self) -> Result<Option<BytesMut>, ClientError> {
+        let mut values = serde_json::Deserializer::from_slice(&self.buffer).into_iter::<IgnoredAny>();
+        match values.next() {
             None => return Ok(None),
-            Some(Ok(value)) => value,
+            Some(Ok(_)) => {}
             Some(Err(err)) if err.is_eof() => return Ok(None),
-            Some(Err(source)) => return Err(ClientError::Answer { what: self.what.clone(), source }),
-        };
+            Some(Err(source)) => return Err(self.wrong(source)),
+        }
         let read = values.byte_offset();
-        let _ = self.buffer.split_to(read);
-        Ok(Some(value))
+        Ok(Some(self.buffer.split_to(read)))
     }
 }

@@ -5,6 +5,7 @@ use std::{io, sync::atomic::Ordering, time::Duration};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use hoist_docker::{Answer, Refusal};
+use hoist_toolbox::json;
 use http::{Method, StatusCode, header};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::{Response, body::Incoming};
@@ -151,7 +152,7 @@ impl<'a> Request<'a> {
         let what = format!("{} {}", self.method, self.path);
         let bytes = self.bytes().await?;
         let bytes: &[u8] = if bytes.is_empty() { b"null" } else { &bytes };
-        serde_json::from_slice(bytes).map_err(|source| ClientError::Answer { what, source })
+        json::from_slice(bytes).map_err(|source| ClientError::Answer { what, source })
     }
 
     /// Sends it and reads the answer as one of the API's types.
@@ -184,7 +185,7 @@ fn full(bytes: Bytes) -> Body {
 
 /// Returns the message of a rejection: Docker's `{"message": …}`, the text, or the status.
 fn refusal(status: StatusCode, body: &[u8]) -> String {
-    let answer = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
+    let answer = json::from_slice::<serde_json::Value>(body).unwrap_or_default();
     if let Some(message) = answer["message"].as_str()
         && !message.trim().is_empty()
     {

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, future::LocalBoxFuture, stream};
 
 use crate::{
     Context, Exit, Outcome,
@@ -21,8 +21,16 @@ pub async fn each<'a, F>(cx: &Context, names: &'a [String], act: impl Fn(&'a str
 where
     F: Future<Output = Result<String, Failure>>,
 {
+    print_all(cx, &mut names.iter().map(|name| act(name).boxed_local())).await
+}
+
+/// The part of [`each`] that is compiled once.
+async fn print_all<'a>(
+    cx: &Context,
+    operations: &mut dyn Iterator<Item = LocalBoxFuture<'a, Result<String, Failure>>>,
+) -> Outcome {
     let mut exit = Exit::OK;
-    let mut results = stream::iter(names.iter().map(|name| act(name))).buffered(AT_ONCE);
+    let mut results = stream::iter(operations).buffered(AT_ONCE);
     while let Some(result) = results.next().await {
         match result {
             Ok(text) if text.is_empty() => {}

@@ -2,6 +2,8 @@
 
 use std::io::{Cursor, Read};
 
+use hoist_toolbox::json;
+
 use super::{Meta, Store};
 use crate::failure::Failure;
 
@@ -43,7 +45,7 @@ impl Store {
             let mut bytes = Vec::new();
             entry.read_to_end(&mut bytes)?;
             if path == "meta.json" {
-                meta = Some(serde_json::from_slice(&bytes)?);
+                meta = Some(json::from_slice(&bytes)?);
             } else if let Some(file) = CERTIFICATES.into_iter().find(|file| path == format!("tls/docker/{file}")) {
                 files.push((file, bytes));
             } else if !path.ends_with('/') {

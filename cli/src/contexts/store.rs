@@ -6,7 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use hoist_toolbox::Order;
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -80,7 +82,7 @@ impl Store {
     pub fn get(&self, name: &str) -> Result<Meta, Failure> {
         let path = self.meta_dir(name).join("meta.json");
         match fs_err::read_to_string(&path) {
-            Ok(text) => serde_json::from_str(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display()))),
+            Ok(text) => json::from_str(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display()))),
             Err(err) if err.kind() == ErrorKind::NotFound => {
                 let names: Vec<String> = self.list()?.into_iter().map(|meta| meta.name).collect();
                 let mut failure = Failure::new(format!("context {name:?} does not exist"));
@@ -118,11 +120,10 @@ impl Store {
             let path = entry?.path().join("meta.json");
             // Without this file, the directory is just being created or removed.
             let Ok(text) = fs_err::read_to_string(&path) else { continue };
-            let meta: Meta =
-                serde_json::from_str(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display())))?;
+            let meta: Meta = json::from_str(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display())))?;
             found.push(meta);
         }
-        found.sort_by(|a, b| a.name.cmp(&b.name));
+        found.order_by(|a, b| a.name.cmp(&b.name));
         Ok(found)
     }
 

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use hoist_toolbox::json;
 use serde::Deserialize;
 
 use super::Credentials;
@@ -31,7 +32,7 @@ pub fn get(helper: &str, registry: &str) -> Result<Option<Credentials>, Failure>
         Err(failure) if failure.message.contains(NOT_FOUND) => return Ok(None),
         Err(failure) => return Err(failure),
     };
-    let found: Found = serde_json::from_str(&answer)
+    let found: Found = json::from_str(&answer)
         .map_err(|err| Failure::new(format!("{} gave an invalid answer: {err}", program(helper))))?;
     let mut credentials = Credentials { serveraddress: registry.to_owned(), ..Credentials::default() };
     if found.username == "<token>" {

@@ -11,18 +11,4 @@ pub use board::{Board, Step};
 pub use canvas::Canvas;
 pub use transfer::Transfer;
 
-/// How progress is shown.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
-pub enum Mode {
-    /// tty on a terminal, plain elsewhere
-    #[default]
-    Auto,
-    /// Live lines, redrawn in place
-    Tty,
-    /// One line per change
-    Plain,
-    /// One JSON object per change
-    Json,
-    /// No progress
-    Quiet,
-}
+pub use crate::args::ProgressMode as Mode;

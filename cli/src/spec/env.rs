@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use hoist_toolbox::Gather;
+
 use super::{SpecError, Surroundings};
 
 /// Returns the variables of `-e` and `--env-file` as `NAME=VALUE`; the flags override the files. A name without a value
@@ -87,7 +89,7 @@ pub fn key_values(
             }
             Ok((key.to_owned(), value.to_owned()))
         })
-        .collect()
+        .try_into_map()
 }
 
 /// Returns the lines of a file with their numbers, without comments and empty lines.

@@ -1,6 +1,7 @@
 //! Converts the flags for capabilities, namespaces, security options and kernel parameters.
 
 use hoist_docker::dto::host_config::HostConfig;
+use hoist_toolbox::json;
 
 use super::{SpecError, Surroundings, env::key_values};
 use crate::args::create::SecurityFlags;
@@ -55,7 +56,7 @@ fn option(text: &str, around: &Surroundings) -> Result<String, SpecError> {
     if key == "seccomp" && !matches!(value, "unconfined" | "builtin") {
         let file = |reason: String| SpecError::File { flag: "security-opt", reason };
         let profile = around.read(std::path::Path::new(value)).map_err(|err| file(err.to_string()))?;
-        let profile: serde_json::Value = serde_json::from_str(&profile)
+        let profile: serde_json::Value = json::from_str(&profile)
             .map_err(|err| file(format!("the seccomp profile {value:?} is not JSON: {err}")))?;
         return Ok(format!("seccomp={profile}"));
     }

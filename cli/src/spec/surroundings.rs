@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use hoist_toolbox::Gather;
+
 /// The environment of a command line. Tests can replace parts of it.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
@@ -55,7 +57,7 @@ impl Surroundings {
             let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
                 Some((name.into_string().ok()?, value.into_string().ok()?))
             };
-            std::env::vars_os().filter_map(text).collect()
+            std::env::vars_os().filter_map(text).into_map()
         })
     }
 

@@ -2,6 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 use hoist_docker::frames;
+use hoist_toolbox::json;
+use hoist_toolbox::task;
 use serde_json::Value;
 
 use crate::{client::Client, failure::Failure, printer::Printer};
@@ -38,7 +40,7 @@ impl Wire {
         Ok(Some(match kind {
             frames::STDOUT | frames::STDIN => Arrival::Stdout(payload),
             frames::STDERR => Arrival::Stderr(payload),
-            frames::EVENT => Arrival::Event(serde_json::from_slice(&payload).map_err(|_| Garbled)?),
+            frames::EVENT => Arrival::Event(json::from_slice(&payload).map_err(|_| Garbled)?),
             _ => return Err(Garbled),
         }))
     }
@@ -86,7 +88,7 @@ impl Wire {
             }
             Self::Container { id, .. } => {
                 let (client, id) = (client.clone(), id.clone());
-                tokio::spawn(async move {
+                task::spawn(async move {
                     // This fails if the container has exited meanwhile, which does not matter.
                     let _ = match control {
                         Control::Signal(name) => {

@@ -31,7 +31,7 @@ mod yaml;
 
 use std::path::PathBuf;
 
-use serde::Deserialize;
+use hoist_toolbox::json::{self, Document};
 use serde_json::Value as Json;
 
 use crate::diagnostic::{Diagnostic, LoadError};
@@ -193,7 +193,7 @@ fn finish(
         }
     }
     tree.sort_all_objects();
-    let mut project: Project = match Project::deserialize(&tree) {
+    let mut project: Project = match json::from_value(&tree) {
         Ok(project) => project,
         Err(error) => {
             blame(&merged.tree, &error, report);
@@ -228,7 +228,7 @@ fn blame(tree: &Node, error: &serde_json::Error, report: &mut Report) {
         for (name, resource) in tree.get(section).and_then(Node::as_map).into_iter().flatten() {
             for (key, value) in resource.as_map().into_iter().flatten() {
                 let alone = serde_json::json!({ "name": "", section: { name: { key: value.to_json() } } });
-                if let Err(error) = Project::deserialize(&alone)
+                if let Err(error) = Document::of(&alone).and_then(|document| document.read_bare::<Project>())
                     && !error.to_string().starts_with("missing field")
                 {
                     let subject = pattern::subject([section, name, key]);

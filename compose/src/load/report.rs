@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path as FsPath, PathBuf};
 
+use hoist_toolbox::Order;
+
 use super::node::Mark;
 use super::options::Faults;
 use super::pattern::Path;
@@ -132,7 +134,7 @@ impl Report {
     /// Returns the error that ends the load, with its parts in the order of files and lines.
     pub fn fail(&mut self) -> LoadError {
         let mut errors = std::mem::take(&mut self.errors);
-        errors.sort_by_key(|found| found.mark.map(|m| (m.file, m.line, m.column)));
+        errors.order_by_key(|found| found.mark.map(|m| (m.file, m.line, m.column)));
         let errors = errors.into_iter().map(|found| found.diagnostic).collect();
         LoadError { errors, warnings: self.take_warnings() }
     }

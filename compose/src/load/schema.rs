@@ -8,6 +8,8 @@
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 use regex::Regex;
 use serde_json::Value as Json;
 
@@ -44,9 +46,9 @@ fn schema() -> &'static Json {
     static SCHEMA: OnceLock<Json> = OnceLock::new();
     SCHEMA.get_or_init(|| {
         let mut schema: Json =
-            serde_json::from_str(include_str!("schema/compose-spec.json")).expect("the embedded schema is valid JSON");
+            json::from_str(include_str!("schema/compose-spec.json")).expect("the embedded schema is valid JSON");
         let additions: Json =
-            serde_json::from_str(include_str!("schema/additions.json")).expect("the embedded additions are valid JSON");
+            json::from_str(include_str!("schema/additions.json")).expect("the embedded additions are valid JSON");
         add(&mut schema, &additions);
         schema
     })
@@ -186,7 +188,7 @@ impl Validator<'_> {
             return;
         }
         let mut types = types(schema);
-        types.sort_by_key(|name| *name == "null");
+        types.order_by_key(|name| *name == "null");
         let names: Vec<&str> = types
             .into_iter()
             .map(|name| match name {

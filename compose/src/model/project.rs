@@ -1,5 +1,6 @@
 use std::path::PathBuf;
 
+use hoist_toolbox::json;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -96,7 +97,7 @@ impl Project {
         for config in printed.configs.values_mut().filter(|c| c.environment.is_some()) {
             config.content = None;
         }
-        let mut value = serde_json::to_value(&printed).expect("the model has only string keys");
+        let mut value = json::to_value(&printed).expect("the model has only string keys");
         if json {
             for service in members(&mut value, "services") {
                 service.entry("command").or_insert(Value::Null);

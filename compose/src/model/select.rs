@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
+
 use super::{MountKind, Project, Service};
 
 /// The services that are included with the chosen ones.
@@ -68,7 +71,7 @@ impl Project {
         if active.len() == self.active_profiles.len() {
             return Ok(self);
         }
-        active.sort();
+        active.order();
         active.dedup();
         Ok(self.with_profiles(&active))
     }
@@ -76,21 +79,21 @@ impl Project {
     /// Drops networks, volumes, secrets, configs and models that no enabled service uses.
     pub fn without_unused_resources(mut self) -> Project {
         let services = || self.services.values();
-        let networks: BTreeSet<&String> = services().flat_map(|service| service.networks.keys()).collect();
+        let networks: BTreeSet<&String> = services().flat_map(|service| service.networks.keys()).into_set();
         let volumes: BTreeSet<&String> = services()
             .flat_map(|service| &service.volumes)
             .filter(|mount| mount.kind == MountKind::Volume)
             .filter_map(|mount| mount.source.as_ref())
-            .collect();
+            .into_set();
         let building = || services().filter_map(|service| service.build.as_ref());
         let secrets: BTreeSet<&String> = services()
             .flat_map(|service| &service.secrets)
             .chain(building().flat_map(|build| &build.secrets))
             .map(|file| &file.source)
-            .collect();
+            .into_set();
         let configs: BTreeSet<&String> =
-            services().flat_map(|service| &service.configs).map(|file| &file.source).collect();
-        let models: BTreeSet<&String> = services().flat_map(|service| service.models.keys()).collect();
+            services().flat_map(|service| &service.configs).map(|file| &file.source).into_set();
+        let models: BTreeSet<&String> = services().flat_map(|service| service.models.keys()).into_set();
         let unused = |names: Vec<&String>, used: &BTreeSet<&String>| -> Vec<String> {
             names.into_iter().filter(|name| !used.contains(name)).cloned().collect()
         };

@@ -4,6 +4,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use hoist_proto::spec::{Caller, JobState, Lifecycle, NodeState, Service, Task, TaskState};
+use hoist_toolbox::Order;
 
 use super::{
     containers::{self, One, times},
@@ -64,7 +65,7 @@ pub async fn all(app: &App, session: &Session) -> Vec<Problem> {
     problems.extend(failing.into_values());
     problems.extend(of_cluster(app, &services));
     problems.extend(of_machine(app).await);
-    problems.sort_by(|a, b| (a.tone, &a.name).cmp(&(b.tone, &b.name)));
+    problems.order_by(|a, b| (a.tone, &a.name).cmp(&(b.tone, &b.name)));
     let with_log = problems.iter_mut().filter(|problem| !problem.container.is_empty()).take(WITH_LINES);
     join_all(with_log.map(|problem| add_lines(app, session, problem))).await;
     problems

@@ -13,6 +13,8 @@ use hoist_proto::{
     label,
     spec::{Health, Protocol, Task, TaskState},
 };
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 
 use crate::{
     app::App,
@@ -161,7 +163,7 @@ pub async fn all(app: &App) -> Vec<One> {
             ..elsewhere(task, &names, now)
         }));
     }
-    all.sort_by(|a, b| a.name.cmp(&b.name));
+    all.order_by(|a, b| a.name.cmp(&b.name));
     all
 }
 
@@ -191,7 +193,7 @@ fn own_node(app: &App) -> Option<(NodeId, String)> {
 pub fn node_names(app: &App) -> BTreeMap<NodeId, String> {
     let control = app.state.member.control().filter(|_| app.state.member.is_active());
     let nodes = control.map(|control| control.nodes()).unwrap_or_default();
-    nodes.into_iter().map(|node| (node.id.clone(), node.called().to_owned())).collect()
+    nodes.into_iter().map(|node| (node.id.clone(), node.called().to_owned())).into_map()
 }
 
 /// Describes a container of this machine.

@@ -10,7 +10,9 @@ use std::{
 use hoist_api::{dto::system::DiskUsage, error::ApiError, peer::Peer};
 use hoist_engine::ListOptions;
 use hoist_proto::clock::Timestamp;
+use hoist_toolbox::Order;
 use hoist_toolbox::blocking;
+use hoist_toolbox::task::Tracked;
 use tokio::time::Instant;
 
 use super::containers::short_name;
@@ -105,7 +107,7 @@ impl App {
             return;
         }
         let (app, peer) = (self.clone(), peer.clone());
-        self.state.tasks.spawn(self.closed.clone().run_until_cancelled_owned(async move {
+        self.state.tasks.start(self.closed.clone().run_until_cancelled_owned(async move {
             match measure(&app, peer).await {
                 Ok(items) => app.disk.known().last = Some(Arc::new(Measured { at: app.state.now(), items })),
                 Err(error) => tracing::warn!(%error, "cannot measure what fills the disk"),
@@ -162,7 +164,7 @@ async fn measure(app: &App, peer: Peer) -> Result<Vec<Item>, ApiError> {
     }
     items.extend(logs(app).await);
     items.retain(|item| item.size > 0);
-    items.sort_by_key(|item| std::cmp::Reverse(item.size));
+    items.order_by_key(|item| std::cmp::Reverse(item.size));
     Ok(items)
 }
 

@@ -8,6 +8,7 @@ use hoist_proto::{
     label,
     spec::{Caller, TaskState, TaskStatus},
 };
+use hoist_toolbox::Order;
 
 use crate::{app::App, data::containers::node_names, samples::GpuTrack, text::clock};
 
@@ -82,7 +83,7 @@ impl Holders {
             *hours.entry(&hold.who).or_default() += hold.length * 0.24;
         }
         let mut hours: Vec<_> = hours.into_iter().map(|(who, hours)| (who.to_owned(), hours)).collect();
-        hours.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
+        hours.order_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         Self(hours)
     }
 

@@ -10,6 +10,7 @@ use std::{
 use futures_util::{StreamExt, stream};
 use hoist_api::error::ApiError;
 use hoist_image::{ListFilter, Reference};
+use hoist_toolbox::task::Tracked;
 use tokio::time::Instant;
 
 use crate::app::App;
@@ -75,7 +76,7 @@ impl App {
     pub fn look_for_newer(&self) {
         if self.newer.begin() {
             let app = self.clone();
-            self.state.tasks.spawn(self.closed.clone().run_until_cancelled_owned(async move {
+            self.state.tasks.start(self.closed.clone().run_until_cancelled_owned(async move {
                 match ask(&app).await {
                     Ok(_) => app.changes.tell(),
                     Err(error) => tracing::debug!(%error, "cannot ask registries about newer images"),

@@ -7,6 +7,7 @@ use hoist_compose::{ConfigFile, LoadOptions, load};
 use hoist_manager::control::{own_paths, read_files};
 use hoist_proto::spec::{PullPolicy, UpOptions, UpRequest};
 use hoist_toolbox::blocking;
+use hoist_toolbox::json;
 
 use crate::{app::App, work::Origin};
 
@@ -48,7 +49,7 @@ pub async fn request(project: &str, origin: &Origin, pull: bool) -> Result<UpReq
             origin.directory
         )));
     }
-    let definition = serde_json::to_value(&project).map_err(|error| ApiError::internal(error.to_string()))?;
+    let definition = json::to_value(&project).map_err(|error| ApiError::internal(error.to_string()))?;
     let pull = pull.then_some(PullPolicy::Always);
     Ok(UpRequest {
         project: definition,

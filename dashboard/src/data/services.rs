@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use hoist_api::service_status;
 use hoist_proto::spec::{Lifecycle, Service, Task, TaskState, UpdateState};
+use hoist_toolbox::Order;
 
 use super::containers::{image, task_state};
 use crate::{
@@ -37,7 +38,7 @@ pub fn all(app: &App) -> Vec<(Arc<Service>, Vec<Arc<Task>>)> {
             (service, tasks)
         })
         .collect();
-    all.sort_by(|(a, _), (b, _)| a.spec.name.cmp(&b.spec.name));
+    all.order_by(|(a, _), (b, _)| a.spec.name.cmp(&b.spec.name));
     all
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{Extension, extract::State as With, http::Method};
+use hoist_toolbox::json;
 use serde_json::Value;
 
 use crate::{
@@ -103,7 +104,7 @@ pub async fn clean(With(app): With<App>, Extension(session): Extension<Arc<Sessi
         let mut freed = 0;
         for path in [format!("/images/prune?filters={unused}"), "/build/prune?all=1".to_owned()] {
             let said = here.api.call(owner.peer.clone(), Method::POST, &path, None).await?;
-            let said = serde_json::from_slice::<Value>(&said).unwrap_or_default();
+            let said = json::from_slice::<Value>(&said).unwrap_or_default();
             freed += said["SpaceReclaimed"].as_u64().unwrap_or(0);
         }
         owner.tell(format!("{} are free again", bytes(freed)), false);

@@ -9,6 +9,7 @@ use axum::{Extension, extract::State as With};
 use hoist_api::history::Change;
 use hoist_engine::Event;
 use hoist_proto::clock::Timestamp;
+use hoist_toolbox::Order;
 
 use super::containers::{Choice, List};
 use crate::{
@@ -152,7 +153,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     let now = app.state.now();
     let (mut lines, names) = happened(&app);
     lines.extend(app.state.history.changes().iter().map(|change| changed(change, &names)));
-    lines.sort_by_key(|line| std::cmp::Reverse(line.time));
+    lines.order_by_key(|line| std::cmp::Reverse(line.time));
     let chosen = wish.text("show");
     let choice = |&(name, key, fits): &(&'static str, &str, Fits)| Choice {
         name,

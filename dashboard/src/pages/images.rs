@@ -8,6 +8,7 @@ use std::{
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_image::{ListFilter, Reference};
+use hoist_toolbox::Gather;
 
 use crate::{
     app::App,
@@ -46,7 +47,7 @@ fn with_tag(name: &str) -> String {
 /// Says which projects use an image that has a newer version.
 fn projects(containers: &[One], image: &str) -> String {
     let uses = |one: &&One| !one.project.is_empty() && with_tag(&one.image) == image;
-    let projects: BTreeSet<&str> = containers.iter().filter(uses).map(|one| one.project.as_str()).collect();
+    let projects: BTreeSet<&str> = containers.iter().filter(uses).map(|one| one.project.as_str()).into_set();
     match projects.into_iter().collect::<Vec<_>>().as_slice() {
         [] => String::new(),
         [one] => format!("update project {one}"),

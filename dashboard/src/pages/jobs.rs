@@ -13,6 +13,7 @@ use hoist_proto::{
     clock::Timestamp,
     spec::{Caller, Job, JobState, UsageRow},
 };
+use hoist_toolbox::Order;
 
 use super::services;
 use crate::{
@@ -66,7 +67,7 @@ pub async fn list(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     let control = app.state.control()?;
     let (mut jobs, now) = (control.jobs(&Caller::default()), app.state.now());
     // Running jobs first, then waiting ones in their order, then those that have ended last.
-    jobs.sort_by_key(|job| {
+    jobs.order_by_key(|job| {
         let number = i64::try_from(job.number).unwrap_or(i64::MAX);
         let state = job.status.state;
         let order = if state == JobState::Running { 0 } else { 1 + u8::from(state.is_final()) };
@@ -213,7 +214,7 @@ fn usage(rows: &[UsageRow], now: Timestamp) -> Bars {
         *users.entry(&row.user).or_default() += row.device_millis;
     }
     let mut users: Vec<_> = users.into_iter().filter(|(_, millis)| *millis > 0).collect();
-    users.sort_by_key(|(_, millis)| std::cmp::Reverse(*millis));
+    users.order_by_key(|(_, millis)| std::cmp::Reverse(*millis));
     users.truncate(8);
     let most = users.first().map_or(1, |(_, millis)| *millis);
     let bar = |(user, millis): &(&str, u64)| Bar {

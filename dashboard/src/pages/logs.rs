@@ -7,6 +7,8 @@ use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::log::Found;
 use hoist_proto::clock::Timestamp;
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 use regex::{Regex, RegexBuilder};
 
 use crate::{
@@ -113,7 +115,7 @@ async fn newest(app: &App, session: &Session, containers: &[&One], since: &str) 
         lines.into_iter().map(|line| (line, one)).collect::<Vec<_>>()
     });
     let mut lines: Vec<_> = futures_util::future::join_all(reads).await.into_iter().flatten().collect();
-    lines.sort_by_key(|(line, _)| std::cmp::Reverse(line.time));
+    lines.order_by_key(|(line, _)| std::cmp::Reverse(line.time));
     lines.truncate(LIMIT);
     lines.iter().map(|(line, one)| Shown::of(line, now).in_container(&one.name, &one.id, line.time)).collect()
 }
@@ -153,7 +155,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         is_chosen: value == chosen,
     };
     let mut projects = vec![choice("", "all projects", wish.text("project"))];
-    let names: BTreeSet<&str> = all.iter().map(|one| one.project.as_str()).filter(|name| !name.is_empty()).collect();
+    let names: BTreeSet<&str> = all.iter().map(|one| one.project.as_str()).filter(|name| !name.is_empty()).into_set();
     projects.extend(names.into_iter().map(|name| choice(name, name, wish.text("project"))));
     let mut containers = vec![choice("", "all containers", container)];
     containers.extend(all.iter().filter(|one| one.is_made).map(|one| {

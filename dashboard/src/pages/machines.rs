@@ -5,6 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::network::Network;
 use hoist_proto::spec::{Availability, NodeState, TaskState};
+use hoist_toolbox::Order;
 use hoist_toolbox::blocking;
 
 use super::containers::List;
@@ -76,7 +77,7 @@ pub async fn volumes(With(app): With<App>, Extension(session): Extension<Arc<Ses
 
 pub async fn networks(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
     let mut networks: Vec<Network> = app.api.get(session.peer.clone(), "/networks").await?;
-    networks.sort_by(|a, b| a.name.cmp(&b.name));
+    networks.order_by(|a, b| a.name.cmp(&b.name));
     let containers = app.containers().await;
     let mut users = HashMap::<&str, Vec<&str>>::new();
     for one in containers.iter() {

@@ -11,6 +11,8 @@ use axum::{
 use futures_util::StreamExt;
 use hoist_api::error::ApiError;
 use hoist_proto::spec::{Plan, PlanAction, ProjectEvent, Service, Task};
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
 
 use crate::{
     api::part,
@@ -77,7 +79,7 @@ pub async fn show(
     let name_prefix = format!("{name}_");
     app.look_for_newer();
     let newer: BTreeSet<&String> =
-        all.iter().map(|one| &one.image).filter(|image| app.newer.of(image) == Some(Newer::Yes)).collect();
+        all.iter().map(|one| &one.image).filter(|image| app.newer.of(image) == Some(Newer::Yes)).into_set();
     // The project is in the heading.
     let service = |(service, tasks): &(Arc<Service>, Vec<Arc<Task>>)| {
         let mut row = services::row(service, tasks);
@@ -130,10 +132,10 @@ pub async fn changes(
     let origin = origin(&app, &name)?;
     let planned = async {
         let request = project_files::request(&name, &origin, false).await?;
-        let request = serde_json::to_value(&request).map_err(|error| ApiError::internal(error.to_string()))?;
+        let request = json::to_value(&request).map_err(|error| ApiError::internal(error.to_string()))?;
         let path = format!("/hoist/v1/projects/{}/plan", part(&name));
         let plan = app.api.call(session.peer.clone(), Method::POST, &path, Some(&request)).await?;
-        serde_json::from_slice::<Plan>(&plan).map_err(|error| ApiError::internal(error.to_string()))
+        json::from_slice::<Plan>(&plan).map_err(|error| ApiError::internal(error.to_string()))
     };
     let (plan, problem) = match planned.await {
         Ok(plan) => (plan, String::new()),
@@ -192,7 +194,7 @@ pub async fn change(
     let body = match verb.as_str() {
         "up" => {
             let request = project_files::request(&name, &origin(&app, &name)?, !form.text("pull").is_empty()).await?;
-            Some(serde_json::to_value(&request).map_err(|error| ApiError::internal(error.to_string()))?)
+            Some(json::to_value(&request).map_err(|error| ApiError::internal(error.to_string()))?)
         }
         "down" if !form.text("volumes").is_empty() => Some(serde_json::json!({ "volumes": true })),
         _ => None,
@@ -229,7 +231,7 @@ async fn follow(
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
             // Newer managers may report more than this node knows.
-            let Ok(event) = serde_json::from_slice::<ProjectEvent>(&line) else { continue };
+            let Ok(event) = json::from_slice::<ProjectEvent>(&line) else { continue };
             app.works.note(project, &event);
             app.changes.tell();
             match event {

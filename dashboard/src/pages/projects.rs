@@ -6,6 +6,8 @@ use std::{
 };
 
 use axum::{Extension, extract::State as With};
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 
 use super::containers::List;
 use crate::{
@@ -22,13 +24,13 @@ const COLUMNS: &[Column] =
 /// Returns `5 running, 1 exited`.
 fn numbers(states: &BTreeMap<String, u32>) -> String {
     let mut states: Vec<_> = states.iter().collect();
-    states.sort_by_key(|(_, number)| std::cmp::Reverse(**number));
+    states.order_by_key(|(_, number)| std::cmp::Reverse(**number));
     states.iter().map(|(state, number)| format!("{number} {state}")).collect::<Vec<_>>().join(", ")
 }
 
 pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
     let projects = app.state.control()?.projects();
-    let known: BTreeSet<&str> = projects.iter().map(|project| project.name.as_str()).collect();
+    let known: BTreeSet<&str> = projects.iter().map(|project| project.name.as_str()).into_set();
     let name = |name: &str| Cell::link(name, format!("/projects/{name}"));
     let mut rows = Vec::new();
     for project in &projects {

@@ -8,6 +8,7 @@ use axum::{
     extract::{Path, State as With},
 };
 use hoist_proto::spec::Task;
+use hoist_toolbox::Order;
 
 use super::containers::List;
 use crate::{
@@ -50,7 +51,7 @@ pub async fn show(
     let control = app.state.control()?;
     let service = control.service(&id)?;
     let mut tasks = control.tasks_of(&service.id);
-    tasks.sort_by(|a, b| (a.slot, b.meta.created).cmp(&(b.slot, a.meta.created)));
+    tasks.order_by(|a, b| (a.slot, b.meta.created).cmp(&(b.slot, a.meta.created)));
     let (_, word, why) = services::state(&service, &tasks);
     let about = if why.is_empty() { word } else { format!("{word}: {why}") };
     let table = Table { noun: "task", columns: TASKS, rows: rows(&app, &tasks), empty: "It has no tasks." }.show(&wish);

@@ -16,6 +16,7 @@ use axum::{
 };
 use hoist_api::error::ApiError;
 use hoist_proto::clock::Timestamp;
+use hoist_toolbox::Order;
 use hoist_toolbox::blocking;
 use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags};
 use tokio::io::AsyncReadExt;
@@ -159,7 +160,7 @@ fn open(root: &FilePath, inside: &str) -> std::io::Result<Found> {
             changed: Timestamp::from_second(about.st_mtime).ok(),
         });
     }
-    entries.sort_by(|a, b| (a.kind != FileType::Directory, &a.name).cmp(&(b.kind != FileType::Directory, &b.name)));
+    entries.order_by(|a, b| (a.kind != FileType::Directory, &a.name).cmp(&(b.kind != FileType::Directory, &b.name)));
     Ok(Found::Directory(entries, is_cut))
 }
 

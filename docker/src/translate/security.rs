@@ -1,6 +1,7 @@
 //! Capabilities and `SecurityOpt`.
 
 use hoist_proto::spec::{SeccompChoice, Security};
+use hoist_toolbox::json;
 
 use crate::{Refusal, dto::host_config::HostConfig};
 
@@ -45,7 +46,7 @@ fn apply(security: &mut Security, option: &str) -> Result<(), Refusal> {
         ("seccomp", "unconfined") => security.seccomp = SeccompChoice::Unconfined,
         ("seccomp", "builtin") => security.seccomp = SeccompChoice::Default,
         ("seccomp", value) if !value.is_empty() => {
-            let valid = serde_json::from_str::<serde_json::Value>(value).is_ok_and(|value| value.is_object());
+            let valid = json::from_str::<serde_json::Value>(value).is_ok_and(|value| value.is_object());
             if !valid {
                 return Err(Refusal::new("decoding seccomp profile failed: it is not a JSON object"));
             }

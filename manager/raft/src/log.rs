@@ -12,6 +12,7 @@ use std::{
 };
 
 use hoist_toolbox::Room;
+use hoist_toolbox::json;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
@@ -223,7 +224,7 @@ impl Log {
             }
         };
         let required = |name: &str| single(name)?.ok_or_else(|| self.damaged(format!("it has no {name}")));
-        let identity: Identity = serde_json::from_slice(&required(IDENTITY)?)
+        let identity: Identity = json::from_slice(&required(IDENTITY)?)
             .map_err(|err| self.damaged(format!("its {IDENTITY} is malformed: {err}")))?;
         if identity.format != FORMAT {
             return Err(self.damaged(format!("it has format {}, and this program reads {FORMAT}", identity.format)));
@@ -231,8 +232,9 @@ impl Log {
         let hard: HardState = self.decode(HARD_STATE, &required(HARD_STATE)?)?;
         let conf: ConfState = self.decode(CONF_STATE, &required(CONF_STATE)?)?;
         let conf_index = match single(CONF_INDEX)? {
-            Some(bytes) => serde_json::from_slice(&bytes)
-                .map_err(|err| self.damaged(format!("its {CONF_INDEX} is malformed: {err}")))?,
+            Some(bytes) => {
+                json::from_slice(&bytes).map_err(|err| self.damaged(format!("its {CONF_INDEX} is malformed: {err}")))?
+            }
             // An earlier program wrote no index, and made no changes that must not be repeated.
             None => 0,
         };

@@ -9,6 +9,7 @@ use std::{
 };
 
 use hoist_store::{Change, ProposeError, Store, Tables, decode_changes, encode_changes, encode_snapshot};
+use hoist_toolbox::Order;
 use protobuf::Message as _;
 use raft::{
     GetEntriesContext, RawNode, StateRole,
@@ -239,7 +240,7 @@ impl Node {
         let last = raft.raft_log.committed;
         let voters = conf.voters.iter().chain(&conf.voters_outgoing).map(|id| (*id, true));
         let mut all: Vec<(u64, bool)> = voters.chain(conf.learners.iter().map(|id| (*id, false))).collect();
-        all.sort_unstable();
+        all.order();
         all.dedup_by_key(|(id, _)| *id);
         all.into_iter()
             .map(|(id, voter)| {

@@ -11,6 +11,7 @@ use std::{
 };
 
 use hoist_store::{Change, Proposal, ProposeError, Proposer, Store};
+use hoist_toolbox::task;
 use raft::{
     SnapshotStatus,
     eraftpb::{ConfChangeV2, Message},
@@ -222,7 +223,7 @@ impl Raft {
         let _ = self.send(Request::Stop);
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread
-            && tokio::task::spawn_blocking(move || thread.join()).await.is_ok_and(|joined| joined.is_err())
+            && task::spawn_blocking(move || thread.join()).await.is_ok_and(|joined| joined.is_err())
         {
             tracing::error!("the raft thread panicked");
         }

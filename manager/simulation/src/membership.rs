@@ -59,7 +59,8 @@ pub(crate) async fn follow(world: Rc<World>, host: Host) {
                 world.note(|| format!("machine {host} tells that it speaks version {program}"));
                 let told = ask(&world, host, leader, async |manager: Reached| {
                     let tell = |node: &mut Node| node.description.protocol = program;
-                    Ok(manager.store.update(|tx| tx.modify::<Node>(&machine.node, tell)).await?)
+                    let id = &machine.node;
+                    Ok(manager.store.update(|tx| tx.modify::<Node>(id, tell)).await?)
                 });
                 // It is repeated until the leader knows.
                 let _: Outcome<()> = told.await;

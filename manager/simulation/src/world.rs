@@ -273,6 +273,17 @@ impl World {
         self.machines[0].start(self).await?;
         let first = self.machines[0].reached().ok_or("the first manager does not run")?;
         first.raft.welcome().await.map_err(|error| error.to_string())?;
+        let manager = |machine: &Machine| {
+            let described = NodeDescription { protocol: machine.program.get(), ..NodeDescription::default() };
+            let mut node = node(&machine.node, Role::Manager, described);
+            node.description.hostname = format!("manager{}", machine.host);
+            node.spec.availability = Availability::Drain;
+            node.raft = Some(RaftMember { id: machine.raft_id(), reachable: true });
+            node
+        };
+        let managers: Vec<Node> = self.machines.iter().map(manager).collect();
+        let workers: Vec<Node> =
+            self.agents.iter().map(|agent| node(&agent.node, Role::Worker, agent.description())).collect();
         first
             .store
             .update(|tx| {
@@ -292,24 +303,18 @@ impl World {
                         });
                     })?;
                 }
-                for machine in &self.machines {
-                    let protocol = machine.program.get();
-                    let described = NodeDescription { protocol, ..NodeDescription::default() };
-                    let mut node = node(&machine.node, Role::Manager, described);
-                    node.description.hostname = format!("manager{}", machine.host);
-                    node.spec.availability = Availability::Drain;
-                    node.raft = Some(RaftMember { id: machine.raft_id(), reachable: true });
-                    if tx.nodes().get(&machine.node).is_some() {
-                        tx.modify::<Node>(&machine.node, |there| {
+                for node in managers {
+                    if tx.nodes().get(&node.id).is_some() {
+                        tx.modify::<Node>(&node.id, |there| {
                             (there.spec, there.raft) = (node.spec.clone(), node.raft.clone());
-                            there.description.protocol = protocol;
+                            there.description.protocol = node.description.protocol;
                         })?;
                     } else {
                         tx.put(node)?;
                     }
                 }
-                for agent in &self.agents {
-                    tx.put(node(&agent.node, Role::Worker, agent.description()))?;
+                for node in workers {
+                    tx.put(node)?;
                 }
                 Ok::<_, StoreError>(())
             })

@@ -53,9 +53,9 @@ impl MembershipService {
     }
 
     /// Runs a transaction with a timeout, as it would wait forever without a majority.
-    async fn update<R>(
+    async fn update<R: Send>(
         &self,
-        write: impl FnOnce(&mut hoist_store::Tx<'_>) -> Result<R, StoreError>,
+        write: impl FnOnce(&mut hoist_store::Tx<'_>) -> Result<R, StoreError> + Send,
     ) -> Result<R, Status> {
         match tokio::time::timeout(PATIENCE, self.store.update(write)).await {
             Ok(Ok(value)) => Ok(value),

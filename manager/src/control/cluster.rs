@@ -93,7 +93,7 @@ impl Control {
         node: &NodeId,
         request: &[u8],
         address: &str,
-        change: impl FnOnce(&mut Cluster, &mut Node),
+        change: impl FnOnce(&mut Cluster, &mut Node) + Send,
     ) -> Result<Opened, ControlError> {
         let pki = ca::begin(self.inner.store.clock().now())?;
         let cluster = self
@@ -159,7 +159,7 @@ impl Control {
     pub async fn update_cluster(
         &self,
         version: Option<u64>,
-        change: impl FnOnce(&mut Cluster, Timestamp) -> Result<(), ControlError>,
+        change: impl FnOnce(&mut Cluster, Timestamp) -> Result<(), ControlError> + Send,
     ) -> Result<Cluster, ControlError> {
         self.inner
             .store

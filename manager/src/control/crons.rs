@@ -104,7 +104,7 @@ impl Control {
         &self,
         caller: Caller,
         name: &str,
-        change: impl Fn(&mut Tx<'_>, &Queue, &str, &Cron) -> Result<(), ControlError>,
+        change: impl Fn(&mut Tx<'_>, &Queue, &str, &Cron) -> Result<(), ControlError> + Sync,
     ) -> Result<(), ControlError> {
         self.inner
             .store

@@ -8,6 +8,7 @@ use hoist_proto::{
     spec::{Config, DriverChoice, FileContent, Meta, Secret, Service},
 };
 use hoist_store::{Record, StoreError, Tables};
+use hoist_toolbox::Order;
 
 use super::{Control, ControlError, RegistryAuthFrom, services};
 use crate::marks::REPLACED;
@@ -88,7 +89,7 @@ impl Control {
     /// Returns all secrets or configs, sorted by name.
     pub fn files<T: StoredFile>(&self) -> Vec<Arc<T>> {
         let mut files: Vec<Arc<T>> = self.inner.store.view(|tables| tables.of::<T>().iter().cloned().collect());
-        files.sort_by(|a, b| a.name().cmp(b.name()));
+        files.order_by(|a, b| a.name().cmp(b.name()));
         files
     }
 

@@ -11,6 +11,7 @@ use hoist_proto::spec::{
 };
 use hoist_proto::{clock::Timestamp, id::JobId, protocol::Protocol};
 use hoist_store::{Tables, Tx, Wake};
+use hoist_toolbox::Order;
 
 pub(super) use confine::confine;
 
@@ -67,7 +68,7 @@ impl Control {
             let mut last = None;
             let seen = tables.jobs().iter().filter(|job| sees(tables, caller, &job.user));
             let mut jobs: Vec<Job> = seen.map(|job| shown_like(tables, job, &mut last)).collect();
-            jobs.sort_by_key(|job| (job.number, job.array.map(|array| array.index)));
+            jobs.order_by_key(|job| (job.number, job.array.map(|array| array.index)));
             jobs
         })
     }
@@ -84,7 +85,7 @@ impl Control {
             let mut tasks: Vec<Task> = Vec::new();
             for service in services {
                 let mut of_job: Vec<_> = tables.tasks_of(&service).map(|task| query::told(task)).collect();
-                of_job.sort_by_key(|task| task.slot);
+                of_job.order_by_key(|task| task.slot);
                 tasks.extend(of_job);
             }
             Ok(tasks)
@@ -371,7 +372,7 @@ impl Control {
         &self,
         caller: Caller,
         name: &str,
-        change: impl Fn(&mut Tx<'_>, &Arc<Job>) -> Result<bool, ControlError>,
+        change: impl Fn(&mut Tx<'_>, &Arc<Job>) -> Result<bool, ControlError> + Sync,
     ) -> Result<Vec<String>, ControlError> {
         self.inner
             .store
@@ -454,7 +455,7 @@ fn find(tables: &Tables, caller: &Caller, name: &str) -> Result<Vec<Arc<Job>>, C
     if found.is_empty() {
         return Err(ControlError::NoSuchJob(name.to_owned()));
     }
-    found.sort_by_key(|job| (job.number, job.array.map(|array| array.index)));
+    found.order_by_key(|job| (job.number, job.array.map(|array| array.index)));
     let mut numbers: Vec<u64> = found.iter().map(|job| job.number).collect();
     numbers.dedup();
     if numbers.len() > 1 {

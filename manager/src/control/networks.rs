@@ -8,6 +8,7 @@ use hoist_proto::{
     spec::{Cluster, ClusterNetwork, ENCRYPTED, Lifecycle, Meta, NetworkSpec, OVERLAY, Service, TaskState, encrypted},
 };
 use hoist_store::{StoreError, Tables, Wake};
+use hoist_toolbox::Gather;
 
 use super::{Control, ControlError, services};
 use crate::{
@@ -183,5 +184,5 @@ fn users(tables: &Tables, id: &NetworkId) -> BTreeMap<String, bool> {
         (format!("container {name}"), false)
     });
     let tasks = tasks.map(|task| (format!("task {}", task.name), task.desired == TaskState::Remove));
-    services.chain(by_hand).chain(tasks).collect()
+    services.chain(by_hand).chain(tasks).into_map()
 }

@@ -17,6 +17,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Index, StoreError, Tables, Tx};
+use hoist_toolbox::Order;
 
 use super::{
     ControlError,
@@ -168,7 +169,7 @@ pub(crate) fn container_names(tables: &Tables, service: &Service) -> Vec<String>
         .filter(|task| task.desired != TaskState::Remove)
         .map(|task| task.name.clone())
         .collect();
-    names.sort();
+    names.order();
     names.dedup();
     names
 }

@@ -10,6 +10,9 @@ use hoist_proto::{
     spec::{Health, Node, NodeState, ProjectDetail, ProjectEvent, ProjectSummary, Service, Task, TaskState},
 };
 use hoist_store::{Index, Tables, Wake};
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
+use hoist_toolbox::task::Tracked;
 use tokio::sync::mpsc;
 
 use super::{Control, ControlError, EventStream, watch::task_event};
@@ -23,7 +26,7 @@ impl Control {
                 .iter()
                 .filter_map(|service| service.spec.compose.as_ref().map(|origin| origin.project.clone()))
                 .collect();
-            names.sort();
+            names.order();
             names.dedup();
             names.iter().map(|name| summary(tables, name)).collect()
         })
@@ -47,7 +50,7 @@ impl Control {
                 return Err(ControlError::NoSuchProject(name.to_owned()));
             }
             let mut tasks: Vec<Task> = tables.tasks().by(Index::Project, name).map(|task| told(task)).collect();
-            tasks.sort_by(|a, b| {
+            tasks.order_by(|a, b| {
                 (&a.service_name, a.slot, a.meta.created).cmp(&(&b.service_name, b.slot, b.meta.created))
             });
             Ok(ProjectDetail { summary: summary(tables, name), services, tasks, networks, volumes })
@@ -61,7 +64,7 @@ impl Control {
             let is_there = |task: &&Arc<Task>| task.status.state != TaskState::Remove;
             let to_run = |id: &NodeId| tables.tasks_on(id).any(|task| task.desired <= TaskState::Running);
             let tasks = tables.tasks().by(Index::Project, name).filter(is_there);
-            let ids: BTreeSet<&NodeId> = tasks.filter_map(|task| task.node.as_ref()).collect();
+            let ids: BTreeSet<&NodeId> = tasks.filter_map(|task| task.node.as_ref()).into_set();
             let nodes = ids.into_iter().filter_map(|id| tables.get::<Node>(id));
             nodes
                 .filter(|node| node.status.state != NodeState::Down || to_run(&node.id))
@@ -87,7 +90,7 @@ impl Control {
         let (sender, receiver) = mpsc::channel(64);
         let (store, cancel) = (self.inner.store.clone(), self.inner.cancel.clone());
         let ((), mut watch) = store.watch(|_| ());
-        self.inner.requests.spawn(async move {
+        self.inner.requests.start(async move {
             loop {
                 let wake = tokio::select! {
                     () = cancel.cancelled() => return,

@@ -16,6 +16,8 @@ use hoist_proto::{
     spec::{Health, Node, ProjectEvent, PublishedPort, ServiceReady, Task, TaskState},
 };
 use hoist_store::{Index, Store, Tables, Wake, Watch};
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 use tokio::{
     sync::{broadcast, mpsc},
     time::Instant,
@@ -86,7 +88,7 @@ impl Watcher {
         let services = &self.services;
         self.told = self.store.view(|tables| {
             let tasks = services.iter().flat_map(|service| tables.tasks_of(service));
-            tasks.map(|task| (task.id.clone(), (state_of(task), task.clone()))).collect()
+            tasks.map(|task| (task.id.clone(), (state_of(task), task.clone()))).into_map()
         });
     }
 
@@ -174,7 +176,7 @@ impl Watcher {
         let tasks: Vec<_> =
             self.store.view(|tables| services.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect());
         let mut lines = Vec::new();
-        let there: BTreeSet<&TaskId> = tasks.iter().map(|task| &task.id).collect();
+        let there: BTreeSet<&TaskId> = tasks.iter().map(|task| &task.id).into_set();
         // If several tasks used the same container one after the other, only the last one counts.
         let mut last: HashMap<_, Timestamp> = HashMap::new();
         for task in &tasks {
@@ -287,7 +289,7 @@ pub(crate) fn ready(tables: &Tables, services: &[ServiceId]) -> Vec<ServiceReady
             protocol: port.protocol,
         });
         let mut ports: Vec<_> = running.iter().flat_map(published).chain(mesh).collect();
-        ports.sort();
+        ports.order();
         ports.dedup();
         let name = service.spec.compose.as_ref().map_or(&service.spec.name, |origin| &origin.service);
         Some(ServiceReady { name: name.clone(), tasks: running.len() as u32, ports })

@@ -34,6 +34,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Store, StoreError};
+use hoist_toolbox::json;
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
@@ -198,7 +199,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let node: NodeId =
             request.get_ref().node_id.parse().map_err(|err| Status::invalid_argument(format!("{err}")))?;
         self.must_be(&request, &node)?;
-        let description: NodeDescription = serde_json::from_slice(&request.get_ref().description)
+        let description: NodeDescription = json::from_slice(&request.get_ref().description)
             .map_err(|err| Status::invalid_argument(format!("malformed description of the node: {err}")))?;
         let (id, closed) = self.open_session(&node, description).await?;
         let dispatcher = self.clone();
@@ -314,7 +315,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             if caller.as_ref().is_some_and(|caller| *caller != node) {
                 return Err(Status::permission_denied("the session belongs to another node"));
             }
-            let Ok(event) = serde_json::from_slice::<ProjectEvent>(&report.event) else {
+            let Ok(event) = json::from_slice::<ProjectEvent>(&report.event) else {
                 // A newer agent may report things that this program does not know.
                 continue;
             };

@@ -9,6 +9,7 @@ use hoist_proto::{
     spec::{Node, NodeDescription, NodeState},
 };
 use hoist_store::{StoreError, Tables};
+use hoist_toolbox::task::InSet;
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -262,7 +263,7 @@ impl Dispatcher {
         if self.inner.callers == Callers::Own {
             let lost = self.inner.lost.lock().unwrap_or_else(PoisonError::into_inner);
             for id in nodes.iter().filter(|id| lost.contains(*id)).cloned() {
-                probes.spawn(async move {
+                probes.start(async move {
                     tokio::time::sleep(probe::IN_VAIN).await;
                     (id, false)
                 });
@@ -273,7 +274,7 @@ impl Dispatcher {
             let address = self.inner.store.view(|tables| tables.get::<Node>(id).map(|node| node.address.clone()));
             if let Some(address) = address.filter(|address| !address.is_empty()) {
                 let id = id.clone();
-                probes.spawn(async move { (id, probe::answers(&address).await) });
+                probes.start(async move { (id, probe::answers(&address).await) });
             }
         }
     }

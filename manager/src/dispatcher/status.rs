@@ -7,6 +7,7 @@ use hoist_proto::{
     wire::TaskStatusUpdate,
 };
 use hoist_store::{Store, StoreError};
+use hoist_toolbox::json;
 use tonic::Status;
 
 pub(crate) fn decode(updates: Vec<TaskStatusUpdate>) -> Result<Vec<(TaskId, TaskStatus)>, Status> {
@@ -14,7 +15,7 @@ pub(crate) fn decode(updates: Vec<TaskStatusUpdate>) -> Result<Vec<(TaskId, Task
         .into_iter()
         .map(|update| {
             let id = update.task_id.parse().map_err(|err| Status::invalid_argument(format!("{err}")))?;
-            let status = serde_json::from_slice(&update.status)
+            let status = json::from_slice(&update.status)
                 .map_err(|err| Status::invalid_argument(format!("malformed status of task {id}: {err}")))?;
             Ok((id, status))
         })

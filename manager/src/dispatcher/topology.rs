@@ -16,6 +16,7 @@ use hoist_proto::{
     wire::{AssignmentChange, assignment_change},
 };
 use hoist_store::{Event, Index, Tables};
+use hoist_toolbox::Gather;
 
 use super::json;
 use crate::{networks::mesh, tasks::holds_addresses};
@@ -285,7 +286,7 @@ pub(super) fn networks_of(tables: &Tables, node: &NodeId) -> BTreeSet<NetworkId>
     // Every node is on the routing mesh as soon as a service uses it.
     let mesh = mesh::network(tables).filter(|_| is_meshed(tables)).map(|network| network.id.clone());
     let by_hand = tables.attachments().by(Index::Node, node.as_str()).map(|attachment| attachment.network.clone());
-    own.chain(by_hand).chain(mesh).collect()
+    own.chain(by_hand).chain(mesh).into_set()
 }
 
 fn on<'a>(given: &'a [NetworkAddresses], network: &NetworkId) -> Option<&'a NetworkAddresses> {

@@ -1,14 +1,11 @@
 //! The nodes' devices, and the jobs' requests for them, as the queue counts them.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    hash::Hash,
-    sync::Arc,
-};
+use std::{collections::HashMap, hash::Hash, sync::Arc};
 
 use hoist_choice::{Request, StandIns, Which, offer, stand_ins};
 use hoist_proto::spec::{AssignedDevice, DeviceKind, DeviceRequest, JobResources, Node};
 use hoist_queue::{Choice, Machine, Pick, Room, Want};
+use hoist_toolbox::Gather;
 
 /// The device requests of all jobs, without duplicates.
 #[derive(Debug, Default)]
@@ -57,7 +54,7 @@ fn want(request: &DeviceRequest) -> Want {
     // Several names may mean one device, so a request by name counts as one choice, weighted by the number of names.
     let (count, devices) = match &looked_at.which {
         Which::Count(count) => (*count, 1),
-        Which::Names(names) => (1, names.iter().collect::<BTreeSet<_>>().len()),
+        Which::Names(names) => (1, names.iter().into_set().len()),
         Which::All => (1, 1),
     };
     let part = looked_at.share.map_or(1.0, |share| share.fraction);

@@ -20,6 +20,7 @@ use hoist_queue::{
 };
 use hoist_scheduler::{Constraint, holds_devices, never_met};
 use hoist_store::Tables;
+use hoist_toolbox::Order;
 
 use super::{
     account::usage_of,
@@ -75,7 +76,7 @@ impl View {
         let partitions = specs.iter().map(|spec| (partition(spec), members(&nodes, &spec.constraints))).collect();
         let mut open: Vec<&Arc<Job>> = tables.jobs().iter().filter(|job| !job.status.state.is_final()).collect();
         // Jobs that were submitted at the same time are ordered by number.
-        open.sort_by_key(|job| (job.number, job.array.map(|array| array.index)));
+        open.order_by_key(|job| (job.number, job.array.map(|array| array.index)));
         let mut wants = Wants::default();
         for spec in open.iter().map(|job| &*job.spec).chain(new) {
             wants.add(&spec.each);

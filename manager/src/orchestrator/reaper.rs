@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use hoist_proto::spec::{Service, Task, TaskState};
+use hoist_toolbox::Order;
 
 use super::{Step, decide::Context};
 use crate::tasks::is_lost;
@@ -41,7 +42,7 @@ pub(crate) fn run(context: &mut Context<'_>, service: &Service) {
         }
     }
     for tasks in over.values_mut() {
-        tasks.sort_by_key(|task| (task.meta.created, task.meta.version));
+        tasks.order_by_key(|task| (task.meta.created, task.meta.version));
         let surplus = tasks.len().saturating_sub(limit);
         for task in tasks.iter().take(surplus) {
             // A task's own container is removed with it; a compose service's was taken over by its successor.

@@ -7,6 +7,7 @@ use hoist_proto::{
     spec::{Availability, Lifecycle, Node, NodeState, Rebalance, Service, ServiceMode, UpdateState},
 };
 use hoist_store::{Store, StoreError, Tables, Wake};
+use hoist_toolbox::Gather;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -70,7 +71,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
 }
 
 fn usable_nodes(tables: &Tables) -> BTreeSet<NodeId> {
-    tables.nodes().iter().filter(|node| is_usable(node)).map(|node| node.id.clone()).collect()
+    tables.nodes().iter().filter(|node| is_usable(node)).map(|node| node.id.clone()).into_set()
 }
 
 fn is_usable(node: &Node) -> bool {

@@ -16,6 +16,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Commit, Index, Store, StoreError, Tables, Wake};
+use hoist_toolbox::Gather;
 use tokio_util::sync::CancellationToken;
 
 use super::{Step, decide, decide::displaced};
@@ -354,8 +355,8 @@ struct Held {
 impl Held {
     /// Finds out which of these are in use. While a large project is removed, its first task tells that.
     fn among(tables: &Tables, networks: &[&Arc<ClusterNetwork>], volumes: &[&Arc<ClusterVolume>]) -> Self {
-        let mut other_networks: BTreeSet<&NetworkId> = networks.iter().map(|network| &network.id).collect();
-        let mut other_volumes: BTreeSet<&VolumeId> = volumes.iter().map(|volume| &volume.id).collect();
+        let mut other_networks: BTreeSet<&NetworkId> = networks.iter().map(|network| &network.id).into_set();
+        let mut other_volumes: BTreeSet<&VolumeId> = volumes.iter().map(|volume| &volume.id).into_set();
         let mut held = Self::default();
         for task in tables.tasks().iter() {
             held.networks.extend(task.spec.networks.iter().filter(|id| other_networks.remove(id)).cloned());

@@ -11,6 +11,8 @@ use hoist_proto::{
 };
 use hoist_scheduler::{Needs, fits};
 use hoist_store::Tables;
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 
 use super::{
     decide::{Context, is_done},
@@ -55,7 +57,7 @@ impl Slot {
 }
 
 fn oldest_first(slot: &mut Slot) {
-    slot.tasks.sort_by_key(|task| (task.meta.created, task.meta.version, task.id.clone()));
+    slot.tasks.order_by_key(|task| (task.meta.created, task.meta.version, task.id.clone()));
 }
 
 /// Returns the slots of a replicated service: those that have tasks, and as many of the empty ones as one pass fills.
@@ -81,9 +83,9 @@ pub(crate) fn global(context: &mut Context<'_>, service: &Service) -> Vec<Slot> 
     let needs = Needs::of(&new_task(service, 0, None, (context.new_id)()));
     // A task keeps its device, even if the device is set aside or its driver does not respond.
     let with_devices = needs.without_devices();
-    let with_tasks: BTreeSet<&NodeId> = tables.tasks_of(&service.id).filter_map(|task| task.node.as_ref()).collect();
+    let with_tasks: BTreeSet<&NodeId> = tables.tasks_of(&service.id).filter_map(|task| task.node.as_ref()).into_set();
     let done = tables.tasks_of(&service.id).filter(|task| is_done(service, task));
-    let done: BTreeSet<&NodeId> = done.filter_map(|task| task.node.as_ref()).collect();
+    let done: BTreeSet<&NodeId> = done.filter_map(|task| task.node.as_ref()).into_set();
     for node in tables.nodes().iter() {
         let keeps = node.spec.availability == Availability::Pause || node.status.state == NodeState::Unknown;
         let has = with_tasks.contains(&node.id);

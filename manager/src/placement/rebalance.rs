@@ -8,6 +8,7 @@ use hoist_proto::{
 };
 use hoist_scheduler::{Needs, Snapshot, fits};
 use hoist_store::{StoreError, Tables, Tx};
+use hoist_toolbox::Gather;
 
 use super::affinity::is_settled;
 use crate::marks::MOVED;
@@ -42,7 +43,7 @@ fn surplus(tables: &Tables, service: &Service) -> Vec<TaskId> {
         .iter()
         .filter(|node| node.status.state == NodeState::Ready && fits(&needs, node))
         .map(|node| (node.id.clone(), Vec::new()))
-        .collect();
+        .into_map();
     for task in tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running) {
         if let Some(tasks) = task.node.as_ref().and_then(|node| counts.get_mut(node)) {
             tasks.push(task.id.clone());

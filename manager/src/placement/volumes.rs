@@ -15,6 +15,8 @@ use hoist_proto::{
     text::Text,
 };
 use hoist_store::{Index, StoreError, Tables, Tx};
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 
 use crate::tasks::{is_lost, is_moved, node_name};
 
@@ -49,7 +51,7 @@ pub(crate) struct Slots {
 impl Slots {
     pub(crate) fn of(tables: &Tables, service: &ServiceId) -> Self {
         let mut tasks: Vec<&Arc<Task>> = tables.tasks_of(service).collect();
-        tasks.sort_by_key(|task| task.meta.created);
+        tasks.order_by_key(|task| task.meta.created);
         let mut slots = Self::default();
         for task in tasks {
             let Some(node) = task.node.as_ref().filter(|_| !is_moved(task)) else { continue };
@@ -92,7 +94,7 @@ impl Companions {
         let Some(project) = &task.project else { return Vec::new() };
         let groups = self.projects.entry(project.clone()).or_insert_with(|| groups(tables, project));
         let volumes: BTreeSet<&VolumeId> =
-            task.spec.volumes.iter().filter_map(|id| groups.get(id)).flat_map(|group| group.iter()).collect();
+            task.spec.volumes.iter().filter_map(|id| groups.get(id)).flat_map(|group| group.iter()).into_set();
         let volumes = volumes.into_iter().filter_map(|id| tables.get::<ClusterVolume>(id));
         let mut nodes: Vec<NodeId> = volumes.filter_map(|volume| volume.nodes.last().cloned()).collect();
         nodes.dedup();
@@ -107,7 +109,7 @@ fn groups(tables: &Tables, project: &str) -> HashMap<VolumeId, Arc<BTreeSet<Volu
         if volumes.len() < 2 || !matches!(service.spec.mode, ServiceMode::Replicated { .. }) {
             continue;
         }
-        let mut all: BTreeSet<VolumeId> = volumes.iter().cloned().collect();
+        let mut all: BTreeSet<VolumeId> = volumes.iter().cloned().into_set();
         all.extend(volumes.iter().filter_map(|id| groups.get(id)).flat_map(|group| group.iter().cloned()));
         let all = Arc::new(all);
         groups.extend(all.iter().map(|id| (id.clone(), all.clone())));
@@ -275,7 +277,7 @@ pub(crate) fn remember(tx: &mut Tx<'_>, task: &Task, node: &NodeId) -> Result<()
             volume.nodes.push(node.clone());
         })?;
     }
-    new.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    new.order_by(|a, b| a.spec.name.cmp(&b.spec.name));
     new.dedup_by(|a, b| a.spec.name == b.spec.name);
     new.into_iter().try_for_each(|volume| tx.put(volume))
 }

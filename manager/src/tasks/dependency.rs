@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use hoist_proto::spec::{Dependency, DependencyCondition, Health, Lifecycle, Service, ServiceMode, Task, TaskState};
 use hoist_store::Tables;
+use hoist_toolbox::Gather;
 
 use super::{Verdict, short_name, verdict};
 
@@ -137,7 +138,7 @@ pub(crate) fn started_with(tables: &Tables, service: &Service) -> BTreeMap<Strin
         .filter(|dependency| dependency.restart)
         .filter_map(|dependency| tables.services().named(&dependency.service))
         .map(|other| (other.spec.name.clone(), other.spec_hash.clone()))
-        .collect()
+        .into_map()
 }
 
 /// Returns a dependency with `restart: true` that has been updated since the task was started.

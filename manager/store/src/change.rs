@@ -8,6 +8,7 @@ use hoist_proto::{
     protocol::Protocol,
     spec::{Job, Task, TaskStatus},
 };
+use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 
 use crate::{DecodeError, Kind, Object, legacy, legacy::later, packed};
@@ -140,7 +141,7 @@ pub fn decode_changes(bytes: &[u8], spoken: Protocol) -> Result<Vec<Change>, Dec
         legacy::changes(json).map_err(malformed)?
     } else {
         let json = packed::unpack(bytes, WHAT)?;
-        serde_json::from_slice(&json).map_err(|source| later(WHAT, &json, spoken).unwrap_or(malformed(source)))?
+        json::from_slice(&json).map_err(|source| later(WHAT, &json, spoken).unwrap_or(malformed(source)))?
     };
     let needed = changes.iter().map(Change::needs).max().unwrap_or_default();
     if needed > spoken { Err(DecodeError::Protocol { what: WHAT, needed, spoken }) } else { Ok(changes) }

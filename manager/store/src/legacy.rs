@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hoist_proto::protocol::Protocol;
+use hoist_toolbox::json;
 use serde::{Deserialize, de::Error as _};
 use serde_json::Value;
 
@@ -24,15 +25,9 @@ enum Operation {
     Remove,
 }
 
-#[derive(Deserialize)]
-pub(crate) struct FirstSnapshot {
-    pub(crate) index: u64,
-    pub(crate) objects: Vec<Object>,
-}
-
 /// Decodes a list of changes.
 pub(crate) fn changes(json: &[u8]) -> serde_json::Result<Vec<Change>> {
-    let changes: Vec<First> = serde_json::from_slice(json)?;
+    let changes: Vec<First> = json::from_slice(json)?;
     let renewed = changes.into_iter().map(|change| match change {
         First { op: Operation::Put, object: Some(object), .. } => Ok(Change::Put { object: renew(object) }),
         First { op: Operation::Remove, of: Some(kind), id: Some(id), .. } => Ok(Change::Remove { kind, id }),
@@ -63,6 +58,6 @@ pub(crate) fn later(what: &'static str, json: &[u8], spoken: Protocol) -> Option
             _ => None,
         }
     }
-    let needed = Protocol::new(named(&serde_json::from_slice(json).ok()?)?);
+    let needed = Protocol::new(named(&json::from_slice(json).ok()?)?);
     (needed > spoken).then_some(DecodeError::Protocol { what, needed, spoken })
 }

@@ -59,6 +59,10 @@ pub enum Index {
     Network,
 }
 
+impl Index {
+    pub(crate) const COUNT: usize = Self::Network as usize + 1;
+}
+
 /// A type that the store keeps a table of.
 pub trait Record: Clone + fmt::Debug + Send + Sync + Sized + 'static {
     type Id: Clone + Ord + Hash + fmt::Debug + fmt::Display + Send + Sync + 'static;

@@ -1,49 +1,71 @@
 //! Encodes all tables, for the log's snapshots.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::HashMap,
+    io::{self, Write},
+    sync::Arc,
+};
 
 use hoist_proto::{
     protocol::Protocol,
     spec::{Task, TaskSpec},
 };
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::json;
+use serde::{Deserialize, Serialize, de::Error as _};
+use serde_json::{Error, value::RawValue};
 
-use crate::{
-    DecodeError, Kind, Object, Tables,
-    legacy::{self, FirstSnapshot},
-    packed,
-};
+use crate::{DecodeError, Kind, Object, Tables, legacy, packed};
 
 const WHAT: &str = "snapshot";
 
-#[derive(Serialize, Deserialize)]
-struct Snapshot {
+/// Records are read one at a time, as reading takes a multiple of the memory of their JSON.
+#[derive(Deserialize)]
+struct Snapshot<'a> {
     /// The index of the last write that it includes.
     index: u64,
     /// All records except tasks.
-    objects: Vec<Object>,
-    /// The tasks' definitions, each of them once.
-    specs: Vec<Arc<TaskSpec>>,
-    /// The tasks without their definitions, each with the position of its definition in `specs`.
-    tasks: Vec<(usize, Arc<Task>)>,
+    #[serde(borrow)]
+    objects: Vec<&'a RawValue>,
+    /// The tasks' definitions, each of them once. The first form has none, and its tasks are among the objects.
+    #[serde(borrow)]
+    specs: Option<Vec<&'a RawValue>>,
+    /// The tasks without their definitions, each after the position of its definition in `specs`.
+    #[serde(borrow)]
+    tasks: Option<Vec<&'a RawValue>>,
 }
 
 /// Encodes the tables as they are after the write at `index`: a format version, then compressed JSON.
 pub fn encode_snapshot(tables: &Tables, index: u64) -> Vec<u8> {
-    let objects = tables.objects().filter(|object| object.kind() != Kind::Task).collect();
+    let objects = tables.objects().filter(|object| object.kind() != Kind::Task);
     let mut places: HashMap<*const TaskSpec, usize> = HashMap::new();
     let mut specs = Vec::new();
-    let empty = Arc::<TaskSpec>::default();
-    let task = |task: &Arc<Task>| {
-        let place = *places.entry(Arc::as_ptr(&task.spec)).or_insert_with(|| {
-            specs.push(task.spec.clone());
+    for task in tables.tasks().iter() {
+        places.entry(Arc::as_ptr(&task.spec)).or_insert_with(|| {
+            specs.push(&*task.spec);
             specs.len() - 1
         });
-        (place, Arc::new(Task { spec: empty.clone(), ..Task::clone(task) }))
-    };
-    let tasks = tables.tasks().iter().map(task).collect();
-    let snapshot = Snapshot { index, objects, specs, tasks };
-    packed::pack(|out| serde_json::to_writer(out, &snapshot).map_err(Into::into))
+    }
+    let empty = Arc::<TaskSpec>::default();
+    let bare = |task: &Arc<Task>| (places[&Arc::as_ptr(&task.spec)], Task { spec: empty.clone(), ..Task::clone(task) });
+    packed::pack(|out| {
+        write!(out, r#"{{"index":{index}"#)?;
+        write_list(out, "objects", objects)?;
+        write_list(out, "specs", specs.into_iter())?;
+        write_list(out, "tasks", tables.tasks().iter().map(bare))?;
+        out.write_all(b"}")
+    })
+}
+
+fn write_list(out: &mut dyn Write, name: &str, items: impl Iterator<Item = impl Serialize>) -> io::Result<()> {
+    write!(out, r#","{name}":["#)?;
+    let mut json = Vec::new();
+    for item in items {
+        serde_json::to_writer(&mut json, &item)?;
+        out.write_all(&json)?;
+        json.clear();
+        json.push(b',');
+    }
+    out.write_all(b"]")
 }
 
 /// Decodes the output of [`encode_snapshot`], for a program that supports protocol versions up to `spoken`.
@@ -57,28 +79,39 @@ pub(crate) fn decode_snapshot(bytes: &[u8], spoken: Protocol) -> Result<(Tables,
 
 fn decode(bytes: &[u8], spoken: Protocol) -> Result<(Tables, u64), DecodeError> {
     let malformed = |source| DecodeError::Malformed { what: WHAT, source };
-    let mut tables = Tables::default();
     if let Some(json) = packed::first(bytes) {
-        let snapshot: FirstSnapshot = serde_json::from_slice(json).map_err(malformed)?;
-        for object in snapshot.objects {
-            let object = tables.share(legacy::renew(object));
-            tables.insert(object);
-        }
-        return Ok((tables, snapshot.index));
+        return read_first(json).map_err(malformed);
     }
     let json = packed::unpack(bytes, WHAT)?;
-    let snapshot: Snapshot = serde_json::from_slice(&json)
-        .map_err(|source| legacy::later(WHAT, &json, spoken).unwrap_or(malformed(source)))?;
+    read(&json).map_err(|source| legacy::later(WHAT, &json, spoken).unwrap_or(malformed(source)))
+}
+
+fn read_first(json: &[u8]) -> serde_json::Result<(Tables, u64)> {
+    let snapshot: Snapshot<'_> = serde_json::from_slice(json)?;
+    let mut tables = Tables::default();
     for object in snapshot.objects {
-        let object = tables.share(object);
+        let object = tables.share(legacy::renew(json::from_str(object.get())?));
         tables.insert(object);
     }
-    for (place, mut task) in snapshot.tasks {
-        let spec = snapshot.specs.get(place);
-        let missing = || malformed(serde::de::Error::custom(format!("task {} has no definition", task.id)));
-        let spec = spec.ok_or_else(missing)?.clone();
-        Arc::make_mut(&mut task).spec = spec;
-        let task = tables.share(Object::Task(task));
+    Ok((tables, snapshot.index))
+}
+
+fn read(json: &[u8]) -> serde_json::Result<(Tables, u64)> {
+    let snapshot: Snapshot<'_> = serde_json::from_slice(json)?;
+    let mut tables = Tables::default();
+    for object in snapshot.objects {
+        let object = tables.share(json::from_str(object.get())?);
+        tables.insert(object);
+    }
+    let mut specs: Vec<Arc<TaskSpec>> = Vec::new();
+    for spec in snapshot.specs.ok_or_else(|| Error::missing_field("specs"))? {
+        specs.push(json::from_str(spec.get())?);
+    }
+    for task in snapshot.tasks.ok_or_else(|| Error::missing_field("tasks"))? {
+        let (place, mut task): (usize, Task) = json::from_str(task.get())?;
+        let missing = || Error::custom(format!("task {} has no definition", task.id));
+        task.spec = specs.get(place).ok_or_else(missing)?.clone();
+        let task = tables.share(Object::Task(Arc::new(task)));
         tables.insert(task);
     }
     Ok((tables, snapshot.index))

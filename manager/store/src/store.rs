@@ -10,6 +10,7 @@ use std::{
 };
 
 use hoist_proto::{clock::SharedClock, protocol::Protocol};
+use hoist_toolbox::task;
 use tokio::sync::{Notify, broadcast};
 
 use crate::{
@@ -183,12 +184,21 @@ impl Store {
     /// Transactions run one after the other, and each sees what the earlier ones wrote. Those that arrive while others
     /// are being committed are proposed together, in one write of the log. When this returns successfully,
     /// [`Store::view`] shows what was written.
-    pub async fn update<R, E: From<StoreError>>(
+    pub async fn update<R: Send, E: From<StoreError> + Send>(
         &self,
-        write: impl FnOnce(&mut Tx<'_>) -> Result<R, E>,
+        write: impl FnOnce(&mut Tx<'_>) -> Result<R, E> + Send,
     ) -> Result<R, E> {
+        let (mut write, mut result) = (Some(write), None);
+        let mut once = |tx: &mut Tx<'_>| write.take().is_some_and(|write| result.insert(write(tx)).is_ok());
+        self.transact(&mut once).await?;
+        result.expect("a transaction without an error has run")
+    }
+
+    /// The part of [`Self::update`] that is compiled once. `write` returns whether its changes count.
+    #[hoist_toolbox::boxed]
+    async fn transact(&self, write: &mut (dyn FnMut(&mut Tx<'_>) -> bool + Send)) -> Result<(), StoreError> {
         if self.inner.proposer.get().is_none() {
-            return Err(StoreError::Propose(ProposeError::Stopped).into());
+            return Err(StoreError::Propose(ProposeError::Stopped));
         }
         let mut working = self.with_room().await;
         let base = self.freshen(&mut working);
@@ -196,20 +206,21 @@ impl Store {
         let version = PROVISIONAL + working.transactions;
         let committed = working.is_settled().then_some(base);
         let mut tx = Tx::new(&mut working.tables, self.inner.clock.now(), version, committed);
-        let result = write(&mut tx)?;
+        if !write(&mut tx) {
+            return Ok(());
+        }
         let changes = tx.into_changes();
         // A transaction that writes nothing may have read changes that are not committed yet, and has to wait for them.
         if changes.is_empty() && working.is_settled() {
-            return Ok(result);
+            return Ok(());
         }
         let committed = working.open.add(base, changes);
         if !std::mem::replace(&mut working.committing, true) {
-            tokio::spawn(self.clone().commit());
+            task::spawn(self.clone().commit());
         }
         drop(working);
         let outcome = committed.await.unwrap_or(Err(ProposeError::Dropped));
-        outcome.map_err(StoreError::Propose)?;
-        Ok(result)
+        outcome.map_err(StoreError::Propose)
     }
 
     /// Returns the working copy once the open batch has room.

@@ -20,12 +20,13 @@ use crate::{Change, Event, Index, Kind, Object, Record, texts::Texts};
 #[derive(Debug, Clone)]
 pub struct Table<T: Record> {
     rows: BTreeMap<T::Id, Arc<T>>,
-    index: BTreeMap<Index, BTreeMap<String, BTreeSet<T::Id>>>,
+    /// One map for each [`Index`].
+    index: [HashMap<String, BTreeSet<T::Id>>; Index::COUNT],
 }
 
 impl<T: Record> Default for Table<T> {
     fn default() -> Self {
-        Self { rows: BTreeMap::new(), index: BTreeMap::new() }
+        Self { rows: BTreeMap::new(), index: Default::default() }
     }
 }
 
@@ -49,7 +50,7 @@ impl<T: Record> Table<T> {
 
     /// Returns the records that have `key` in `index`.
     pub fn by(&self, index: Index, key: &str) -> impl Iterator<Item = &Arc<T>> {
-        let ids = self.index.get(&index).and_then(|keys| keys.get(key));
+        let ids = self.index[index as usize].get(key);
         ids.into_iter().flatten().filter_map(|id| self.rows.get(id))
     }
 
@@ -76,9 +77,8 @@ impl<T: Record> Table<T> {
         let (old, new) = (before.map(T::keys).unwrap_or_default(), now.map(T::keys).unwrap_or_default());
         let Some(id) = now.or(before).map(T::id) else { return };
         for (index, key) in old.iter().filter(|key| !new.contains(key)) {
-            if let Some(keys) = self.index.get_mut(index)
-                && let Some(ids) = keys.get_mut(*key)
-            {
+            let keys = &mut self.index[*index as usize];
+            if let Some(ids) = keys.get_mut(*key) {
                 ids.remove(id);
                 if ids.is_empty() {
                     keys.remove(*key);
@@ -86,7 +86,7 @@ impl<T: Record> Table<T> {
             }
         }
         for (index, key) in new.iter().filter(|key| !old.contains(key)) {
-            let ids = self.index.entry(*index).or_default().entry((*key).to_owned()).or_default();
+            let ids = self.index[*index as usize].entry((*key).to_owned()).or_default();
             ids.insert(id.clone());
         }
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hoist_toolbox::json;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -181,7 +182,7 @@ impl RegistryAuth {
         };
         let text = self.0.trim().trim_end_matches('=');
         let bytes = URL_SAFE_NO_PAD.decode(text).or_else(|_| STANDARD_NO_PAD.decode(text)).ok()?;
-        serde_json::from_slice(&bytes).ok()
+        json::from_slice(&bytes).ok()
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use hoist_toolbox::Gather;
+
 /// An installed package.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Package {
@@ -19,7 +21,7 @@ pub(super) struct Package {
 fn blocks<'t>(text: &'t str, separator: &'t str) -> impl Iterator<Item = BTreeMap<&'t str, &'t str>> {
     let fields = move |block: &'t str| {
         let lines = block.lines().filter(|line| !line.starts_with([' ', '\t']));
-        lines.filter_map(|line| line.split_once(separator)).collect::<BTreeMap<_, _>>()
+        lines.filter_map(|line| line.split_once(separator)).into_map()
     };
     text.split("\n\n").map(fields).filter(|fields| !fields.is_empty())
 }

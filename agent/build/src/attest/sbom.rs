@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use hoist_oci::Attestation;
+use hoist_toolbox::Order;
 use hoist_toolbox::hex;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -71,7 +72,7 @@ fn scan(root: &Root) -> Result<(Vec<Package>, (String, String)), BuildError> {
             packages.extend(apk(&text));
         }
     }
-    packages.sort();
+    packages.order();
     packages.dedup();
     let release = match read("etc/os-release")? {
         Some(text) => Some(text),

@@ -4,6 +4,8 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use hoist_toolbox::task;
+
 use super::Builder;
 use crate::cache::{choose, now};
 use crate::solve::blocking;
@@ -79,7 +81,7 @@ impl<W: Worker> Builder<W> {
             }
             schedule.not_before
         };
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::time::sleep_until(not_before.into()).await;
             // This run may miss the results of a build that ends from now on, so that build must be able to plan
             // another run.

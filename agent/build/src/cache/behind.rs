@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use hoist_toolbox::json;
 use hoist_toolbox::{Room, hex};
 use redb::{Database, ReadableDatabase};
 use sha2::{Digest, Sha256};
@@ -267,10 +268,10 @@ pub(super) struct Noted {
 
 impl Noted {
     fn parse(body: &[u8]) -> Option<Self> {
-        if let Ok((key, record, links)) = serde_json::from_slice(body) {
+        if let Ok((key, record, links)) = json::from_slice(body) {
             return Some(Self { key, record, links: Some(links) });
         }
-        let (key, record) = serde_json::from_slice(body).ok()?;
+        let (key, record) = json::from_slice(body).ok()?;
         Some(Self { key, record, links: None })
     }
 }

@@ -1,5 +1,6 @@
 //! Records of earlier releases, each of which lists all links of its tree. They are converted when a cache is opened.
 
+use hoist_toolbox::json;
 use redb::{ReadableTable, ReadableTableMetadata, TableDefinition, WriteTransaction};
 use serde::Deserialize;
 
@@ -35,7 +36,7 @@ pub(super) fn convert_all(txn: &WriteTransaction) -> Result<(), redb::Error> {
 
 /// Stores a record of an earlier release in today's form. Damaged ones are left out, as their steps can be run again.
 pub(super) fn convert(txn: &WriteTransaction, key: &str, bytes: &[u8]) -> Result<(), redb::Error> {
-    let Ok(Whole { chain, mut record }) = serde_json::from_slice(bytes) else { return Ok(()) };
+    let Ok(Whole { chain, mut record }) = json::from_slice(bytes) else { return Ok(()) };
     let mut links = txn.open_table(LINKS)?;
     let mut below = None;
     for link in chain {

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
 use redb::{Database, Durability, ReadableTable, ReadableTableMetadata, TableDefinition};
 use serde::{Deserialize, Serialize};
 
@@ -275,7 +277,7 @@ impl Cache {
             apply(&mut steps, &changes.steps);
             apply(&mut links, &changes.links);
         }
-        Ok(Records { steps: steps.into_iter().collect(), links })
+        Ok(Records { steps: steps.into_iter().into_map(), links })
     }
 
     /// Returns the layers in the trees of all records and builds, and deletes the links that no tree has any more.
@@ -334,7 +336,7 @@ impl Drop for Cache {
 }
 
 fn parse<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Option<T> {
-    serde_json::from_slice(bytes).ok()
+    json::from_slice(bytes).ok()
 }
 
 /// Returns a table's entries; leaves out damaged ones.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 use serde::{Deserialize, Serialize};
 
 use super::ContextError;
@@ -104,7 +106,7 @@ impl Manifest {
             }
         }
         let mut tops: Vec<(String, u64)> = tops.into_iter().map(|(name, size)| (name.to_owned(), size)).collect();
-        tops.sort_by_key(|(_, size)| std::cmp::Reverse(*size));
+        tops.order_by_key(|(_, size)| std::cmp::Reverse(*size));
         tops.truncate(count);
         tops
     }
@@ -132,7 +134,7 @@ impl Manifest {
 
     /// Returns the changes needed in a tree that contains `old`.
     pub(super) fn change_from(&self, old: &Manifest) -> Change {
-        let before: BTreeMap<&str, &Entry> = old.entries.iter().map(|entry| (entry.path.as_str(), entry)).collect();
+        let before: BTreeMap<&str, &Entry> = old.entries.iter().map(|entry| (entry.path.as_str(), entry)).into_map();
         let mut kept: BTreeMap<&str, ()> = BTreeMap::new();
         let mut change = Change::default();
         for (index, entry) in self.entries.iter().enumerate() {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use sha2::{Digest, Sha256};
 
 use super::{
@@ -312,7 +313,7 @@ fn read_state(home: &Path) -> Option<Tree> {
     if head != format!("{FORMAT} {}", digest(body)).as_bytes() {
         return None;
     }
-    let (key, manifest): (String, Manifest) = serde_json::from_slice(body).ok()?;
+    let (key, manifest): (String, Manifest) = json::from_slice(body).ok()?;
     let last_used = home.join("state").metadata().ok()?.modified().ok()?;
     Some(Tree { key, manifest: Arc::new(manifest), users: 0, changing: false, last_used })
 }

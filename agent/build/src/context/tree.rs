@@ -10,6 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use hoist_toolbox::Gather;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 
 use super::{ContextError, Entry, EntryKind, Manifest, manifest::Change};
@@ -78,8 +79,8 @@ pub(super) fn finish(root: &Path, manifest: &Manifest, change: &Change) -> Resul
                 .filter_map(|index| Some(manifest.entries.get(*index)?.path.as_str())),
         )
         .filter_map(|path| path.rsplit_once('/').map(|(parent, _)| parent))
-        .collect();
-    let listed: std::collections::BTreeSet<usize> = change.make.iter().chain(&change.touch).copied().collect();
+        .into_set();
+    let listed: std::collections::BTreeSet<usize> = change.make.iter().chain(&change.touch).copied().into_set();
     for (index, entry) in manifest.entries.iter().enumerate().rev() {
         let is_link = matches!(entry.kind, EntryKind::Link { .. });
         if is_link || !(listed.contains(&index) || moved.contains(entry.path.as_str())) {

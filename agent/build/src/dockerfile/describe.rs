@@ -4,6 +4,7 @@
 use std::{cell::RefCell, collections::BTreeSet, fmt::Write};
 
 use base64::Engine as _;
+use hoist_toolbox::json;
 use serde::Serialize;
 
 use super::{
@@ -191,7 +192,7 @@ pub fn describe(
 }
 
 fn json(value: &impl Serialize) -> String {
-    serde_json::to_string_pretty(value).expect("names are text, and text can always be written")
+    json::to_string_pretty(value).expect("names are text, and text can always be written")
 }
 
 /// Returns the description of a name from the comment above an instruction: `# NAME does this`.

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
+use hoist_toolbox::Gather;
+
 use super::{Dockerfile, Error, From, GlobalScope, Instruction, Kind, MountKind, Span, Word, words::near};
 
 /// The source of files.
@@ -67,7 +69,7 @@ impl Plan {
         contexts: impl IntoIterator<Item = String>,
         target: Option<&str>,
     ) -> Result<Self, Error> {
-        let contexts = contexts.into_iter().map(|name| familiar(&name)).collect();
+        let contexts = contexts.into_iter().map(|name| familiar(&name)).into_set();
         let mut plan = Self { stages: Vec::new(), target: 0, order: Vec::new(), sorted: Vec::new(), contexts };
         plan.read(file, global).map_err(|error| error.in_file(&file.name))?;
         plan.target = plan.find_target(file, target)?;

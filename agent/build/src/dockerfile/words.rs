@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use hoist_toolbox::json;
+
 use super::{Error, Word, text::Text};
 
 /// Returns the known word that was probably meant.
@@ -48,7 +50,7 @@ pub(super) fn json_array(text: &Text, range: Range<usize>) -> Result<Option<Vec<
     if !source.starts_with('[') {
         return Ok(None);
     }
-    let Ok(values) = serde_json::from_str::<Vec<serde_json::Value>>(source) else {
+    let Ok(values) = json::from_str::<Vec<serde_json::Value>>(source) else {
         return Ok(None);
     };
     let mut words = Vec::new();

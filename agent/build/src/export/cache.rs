@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use hoist_toolbox::Gather;
 
 use crate::cache::Link;
 use crate::portable::{Document, Layer, LayerNotes, MEDIA_TYPE, Step, Steps, Target};
@@ -83,7 +84,7 @@ pub(super) fn inline<W: Worker>(solve: &Solve<W>, tree: &Tree, base: usize) -> R
         step.took = 0;
         step
     };
-    let steps: BTreeMap<String, Step> = plan.steps.into_iter().map(|(key, step)| (key, shift(step))).collect();
+    let steps: BTreeMap<String, Step> = plan.steps.into_iter().map(|(key, step)| (key, shift(step))).into_map();
     let mut aliases = solve.aliases();
     aliases.retain(|_, key| steps.contains_key(key));
     Ok(Steps { steps, aliases, ..Steps::new() })

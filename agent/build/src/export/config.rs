@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use hoist_oci::{History, ImageConfig};
+use hoist_toolbox::json;
 
 use super::{Export, cache};
 use crate::solve::{Solve, Tree};
@@ -44,7 +45,7 @@ impl<W: Worker> Export<'_, W> {
         let unwritten = |error| BuildError::Engine(format!("the image's configuration cannot be written: {error}"));
         if self.inline {
             let cache = cache::inline(solve, tree, below)?;
-            config.extra.insert(portable::INLINE.into(), serde_json::to_value(cache).map_err(unwritten)?);
+            config.extra.insert(portable::INLINE.into(), json::to_value(&cache).map_err(unwritten)?);
         }
         serde_json::to_vec(&config).map_err(unwritten)
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hoist_oci::{ContainerConfig, History, ImageConfig, Platform};
 use hoist_proto::spec::Healthcheck;
+use hoist_toolbox::Order;
 
 use super::lower::Lower;
 use super::{Copy, Inline, Node, NodeId, Op, Origin, Remote, Stage, Workdir};
@@ -169,7 +170,7 @@ impl Lowering {
                     }
                 }
                 // Docker's programs write sets in this order, so that equal images have equal digests.
-                config.exposed_ports.sort();
+                config.exposed_ports.order();
                 config.exposed_ports.dedup();
             }
             Kind::Volume(words) => {
@@ -180,7 +181,7 @@ impl Lowering {
                     }
                     self.stage.config.config.volumes.push(path);
                 }
-                self.stage.config.config.volumes.sort();
+                self.stage.config.config.volumes.order();
                 self.stage.config.config.volumes.dedup();
             }
             Kind::User(word) => self.stage.config.config.user = self.expand(lower, instruction, word)?,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 
 use crate::{CacheDocument, LayerBlob};
@@ -107,7 +108,7 @@ pub(crate) struct Read {
 pub(crate) fn read(found: CacheDocument) -> Result<Read, String> {
     let wrong = |error: serde_json::Error| format!("its configuration is not what a cache has: {error}");
     if found.kind == MEDIA_TYPE {
-        let document: Document = serde_json::from_slice(&found.config).map_err(wrong)?;
+        let document: Document = json::from_slice(&found.config).map_err(wrong)?;
         let steps = document.hoist.ok_or("another builder wrote it, whose keys mean nothing here")?;
         if document.layers.len() != found.layers.len() {
             return Err("its configuration and its manifest have different numbers of layers".into());
@@ -127,7 +128,7 @@ pub(crate) fn read(found: CacheDocument) -> Result<Read, String> {
     struct RootFs {
         diff_ids: Vec<String>,
     }
-    let image: Image = serde_json::from_slice(&found.config).map_err(wrong)?;
+    let image: Image = json::from_slice(&found.config).map_err(wrong)?;
     let steps = image.cache.ok_or("it is an image without an inline cache (--cache-to type=inline puts one in)")?;
     if image.rootfs.diff_ids.len() != found.layers.len() {
         return Err("its configuration and its manifest have different numbers of layers".into());

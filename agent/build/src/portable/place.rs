@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use hoist_toolbox::Gather;
+
 use crate::{BuildError, BuildRequest, CacheLocation, CachePlace, Compression};
 
 /// A cache to be written.
@@ -41,7 +43,7 @@ struct Options<'l> {
 
 impl<'l> Options<'l> {
     fn new(flag: &'static str, location: &'l CacheLocation) -> Self {
-        let left = location.options.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
+        let left = location.options.iter().map(|(key, value)| (key.as_str(), value.as_str())).into_map();
         Self { flag, kind: &location.kind, left }
     }
 

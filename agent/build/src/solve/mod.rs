@@ -23,6 +23,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use hoist_toolbox::task::Tracked;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -192,7 +193,7 @@ impl<W: Worker> Solve<W> {
         }
         let this = Arc::clone(self);
         // A separate task, which runs to its end even if the caller no longer waits for it.
-        let work = self.tasks.spawn(async move {
+        let work = self.tasks.start(async move {
             let begun = Instant::now();
             let done = Arc::clone(&this).work(id, key.clone(), inputs).await;
             if fresh && done.is_ok() {

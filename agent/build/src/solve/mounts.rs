@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use hoist_toolbox::Order;
 use hoist_toolbox::hex;
 use sha2::{Digest, Sha256};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
@@ -109,7 +110,7 @@ impl<W: Worker> Solve<W> {
             .filter(|kind| matches!(kind, MountKind::Cache { .. }))
             .enumerate()
             .collect();
-        wanted.sort_by_key(|(_, kind)| match kind {
+        wanted.order_by_key(|(_, kind)| match kind {
             MountKind::Cache { id, .. } => id.clone(),
             _ => String::new(),
         });
@@ -129,7 +130,7 @@ impl<W: Worker> Solve<W> {
             }
             locked.push((at, taken));
         }
-        locked.sort_by_key(|(at, _)| *at);
+        locked.order_by_key(|(at, _)| *at);
         Ok(locked.into_iter().map(|(_, locked)| locked).collect())
     }
 

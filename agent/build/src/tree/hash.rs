@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use hoist_toolbox::Order;
 use rustix::fs::{OFlags, Stat};
 use sha2::{Digest, Sha256};
 
@@ -128,7 +129,7 @@ fn contents(root: &Root, items: &[Item], known: &dyn FileDigests) -> Result<Hash
         })
     })?;
     let mut done = done.into_inner().unwrap_or_else(PoisonError::into_inner);
-    done.sort_by_key(|piece| (piece.item, piece.offset));
+    done.order_by_key(|piece| (piece.item, piece.offset));
     let mut fresh = Vec::new();
     for whole in done.chunk_by(|a, b| a.item == b.item) {
         let digest = match whole {

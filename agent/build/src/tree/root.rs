@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 
+use hoist_toolbox::Order;
 use hoist_toolbox::ids::{Ids, NotedOwner};
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, ResolveFlags, Stat, openat, openat2};
 use rustix::io::Errno;
@@ -161,7 +162,7 @@ pub(crate) fn names(dir: impl AsFd) -> io::Result<Vec<OsString>> {
             names.push(OsString::from_vec(name.to_vec()));
         }
     }
-    names.sort_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
+    names.order_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
     Ok(names)
 }
 

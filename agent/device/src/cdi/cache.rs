@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
+
 use super::{Device, Edits, QualifiedName, Spec, read};
 use crate::{DeviceError, Result};
 
@@ -89,7 +92,7 @@ impl Cache {
                     Some((path, meta.len(), meta.modified().ok(), meta.ino()))
                 })
                 .collect();
-            files.sort();
+            files.order();
             found.extend(files);
         }
         found
@@ -108,7 +111,7 @@ impl Cache {
                 .iter()
                 .map(|device| QualifiedName { kind: file.spec.kind.clone(), name: device.name.clone() })
         });
-        names.filter_map(|name| self.find(&name).ok().map(|found| (name.clone(), found))).collect()
+        names.filter_map(|name| self.find(&name).ok().map(|found| (name.clone(), found))).into_map()
     }
 
     /// Returns the device with this name.

@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::ExitCode;
 
-use oci_spec::runtime::Spec;
+use hoist_toolbox::json;
 use rustix::fs::{CWD, Dir, Mode, OFlags, ResolveFlags, openat2};
 
 use super::Image;
@@ -62,25 +62,28 @@ pub fn run_if_asked(words: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     })
 }
 
+fn read_json(file: impl Read) -> io::Result<serde_json::Value> {
+    Ok(json::from_str(&io::read_to_string(file.take(LARGEST))?)?)
+}
+
 /// Adds the libraries that are mounted in these folders to the container's loader cache.
 fn update(arguments: &[String], state: impl Read) -> io::Result<()> {
     let mut wanted = Wanted::default();
     wanted.add("update-ldcache", arguments);
-    let state: serde_json::Value = serde_json::from_reader(state.take(LARGEST))?;
+    let state = read_json(state)?;
     let bundle = state["bundle"].as_str().ok_or_else(|| io::Error::other("the container's state names no bundle"))?;
     let bundle = Path::new(bundle);
-    let config = fs_err::File::open(bundle.join("config.json"))?;
-    let spec: Spec = serde_json::from_reader(config.take(LARGEST))?;
-    let root = spec.root().as_ref().map_or(Path::new("rootfs"), |root| root.path());
+    let spec = read_json(fs_err::File::open(bundle.join("config.json"))?)?;
+    let root = spec["root"]["path"].as_str().unwrap_or("rootfs");
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = Root(rustix::fs::openat(CWD, bundle.join(root), flags, Mode::empty())?);
     let mut libraries = Vec::new();
-    for mount in spec.mounts().iter().flatten() {
-        let place = mount.destination().to_string_lossy();
+    for mount in spec["mounts"].as_array().into_iter().flatten() {
+        let place = mount["destination"].as_str().unwrap_or_default();
         let Some((dir, name)) = place.rsplit_once('/') else { continue };
         if wanted.folders.contains(dir) && name.starts_with("lib") && name.contains(".so") {
-            let narrow = mount.source().as_deref().is_some_and(nvidia::is_narrow);
-            libraries.push(Library { path: place.clone().into_owned(), narrow });
+            let narrow = mount["source"].as_str().map(Path::new).is_some_and(nvidia::is_narrow);
+            libraries.push(Library { path: place.to_owned(), narrow });
         }
     }
     for_loader(&mut libraries, &root, wanted.compat);

@@ -8,6 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
+use hoist_toolbox::Gather;
+
 use super::{DeviceNode, Edits, Hook, Mount};
 use crate::loader_cache::Library;
 use crate::{DeviceError, Result};
@@ -77,7 +79,7 @@ pub(crate) fn hook_for_others(edits: &Edits, driver: &str) -> Result<Hook> {
     let path = program.strip_suffix(" (deleted)").unwrap_or(&program).to_owned();
     let libraries = edits.mounts.iter().filter(|mount| is_library(mount));
     let folders: BTreeSet<&str> =
-        libraries.filter_map(|mount| Some(mount.container_path.rsplit_once('/')?.0)).collect();
+        libraries.filter_map(|mount| Some(mount.container_path.rsplit_once('/')?.0)).into_set();
     let mut args = vec!["hoist".to_owned(), OWN.to_owned(), "update-ldcache".to_owned()];
     args.extend(folders.iter().flat_map(|folder| ["--folder".to_owned(), (*folder).to_owned()]));
     args.push(format!("--host-driver-version={driver}"));

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use hoist_toolbox::json::Document;
+
 use super::{Spec, check};
 use crate::{DeviceError, Result};
 
@@ -25,11 +27,9 @@ pub fn read(path: &Path) -> Result<Spec> {
 pub fn parse(path: &Path, text: &str) -> Result<Spec> {
     let fail = |key: String, reason: String| DeviceError::Cdi { path: path.to_owned(), key, reason };
     let spec: Spec = if path.extension().is_some_and(|ending| ending == "json") {
-        let mut reader = serde_json::Deserializer::from_str(text);
-        let spec = serde_path_to_error::deserialize(&mut reader)
-            .map_err(|error| fail(error.path().to_string(), error.inner().to_string()))?;
-        reader.end().map_err(|error| fail(".".into(), error.to_string()))?;
-        spec
+        let document = Document::parse(text.as_bytes()).map_err(|error| fail(".".into(), error.to_string()))?;
+        let key = || Some(document.path()).filter(|path| !path.is_empty()).unwrap_or_else(|| ".".into());
+        document.read_bare().map_err(|error| fail(key(), error.to_string()))?
     } else {
         serde_path_to_error::deserialize(serde_yaml::Deserializer::from_str(text))
             .map_err(|error| fail(error.path().to_string(), error.inner().to_string()))?

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use hoist_toolbox::Order;
+
 use super::declared::class;
 use super::{Declared, Device, Group, Inventory, Kind, Source};
 use crate::cdi::{Cache, Edits, QualifiedName};
@@ -107,7 +109,7 @@ fn from_cdi(cache: &Cache) -> Vec<Kind> {
     for kind in &mut kinds {
         // Numeric names are sorted as numbers.
         let key = |device: &Device| device.short().parse::<u32>().unwrap_or(u32::MAX);
-        kind.devices.sort_by(|one, other| key(one).cmp(&key(other)).then_with(|| one.name.cmp(&other.name)));
+        kind.devices.order_by(|one, other| key(one).cmp(&key(other)).then_with(|| one.name.cmp(&other.name)));
         for (index, device) in (0..).zip(&mut kind.devices) {
             device.index = index;
         }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use hoist_toolbox::Order;
+
 use super::{Device, Kind, Source};
 use crate::cdi::{DeviceNode, Edits};
 
@@ -25,7 +27,7 @@ pub(crate) fn discover(sys: &Path, dev: &Path) -> Vec<Kind> {
             Some((number, entry.path()))
         })
         .collect();
-    cards.sort();
+    cards.order();
     let mut found: BTreeMap<&str, Vec<Device>> = BTreeMap::new();
     for (card, path) in &cards {
         let hardware = path.join("device");

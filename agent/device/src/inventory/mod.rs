@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 pub use hoist_proto::spec::{DeviceFacts as Facts, DeviceSource as Source};
 use hoist_proto::spec::{DeviceKind, NodeDevice};
+use hoist_toolbox::Gather;
 use serde::Serialize;
 
 pub(crate) use assemble::assemble;
@@ -51,7 +52,7 @@ impl Kind {
             name: self.name.clone(),
             source: self.source,
             capabilities: self.capabilities.clone(),
-            groups: self.groups.keys().cloned().collect(),
+            groups: self.groups.keys().cloned().into_set(),
             open: self.open,
             common: self.side_by_side,
             devices: self.devices.iter().map(Device::plain).collect(),

@@ -3,6 +3,7 @@
 
 use hoist_proto::spec::{DeviceFigures, DeviceProcess};
 use hoist_proto::unit::parse_bytes;
+use hoist_toolbox::json;
 use serde::Deserialize;
 
 use crate::Declared;
@@ -57,7 +58,7 @@ fn at(path: &str, index: u32) -> String {
 pub(super) fn figures(declared: &Declared, index: u32) -> Option<DeviceFigures> {
     let path = at(declared.figures.as_ref()?, index);
     let text = std::fs::read_to_string(&path).ok()?;
-    let file: File = match serde_json::from_str(&text) {
+    let file: File = match json::from_str(&text) {
         Ok(file) => file,
         Err(error) => {
             tracing::debug!(path, %error, "ignoring a device's measurements: the file is invalid");

@@ -7,6 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
+
 use super::library::WSL_NODE;
 use crate::cdi::{Edits, Mount};
 use crate::loader_cache::LoaderCache;
@@ -107,7 +110,7 @@ impl Places {
         let cache = std::fs::read("/etc/ld.so.cache").ok().and_then(|file| LoaderCache::parse(&file));
         let known = cache.iter().flat_map(LoaderCache::paths).map(Path::new);
         let known = known.filter(|path| path.file_name().is_some_and(|name| is_ours(&name.to_string_lossy())));
-        let known: BTreeSet<PathBuf> = known.filter_map(|path| Some(path.parent()?.to_owned())).collect();
+        let known: BTreeSet<PathBuf> = known.filter_map(|path| Some(path.parent()?.to_owned())).into_set();
         let beside = |name: &str| near.as_ref().and_then(|dir| Some(dir.parent()?.join(name))).into_iter();
         let share = beside("share").map(|dir| (dir, "/usr/share"));
         Self {
@@ -248,7 +251,7 @@ fn libraries(version: &str, dirs: &[PathBuf]) -> BTreeMap<(bool, String), Librar
     let stem = |name: &str| name.split(".so").next().unwrap_or_default().to_owned();
     let all: Vec<(&PathBuf, Vec<String>)> = dirs.iter().map(|dir| (dir, names(dir))).collect();
     let own = all.iter().flat_map(|(_, names)| names).filter(|name| name.ends_with(&ending)).map(|name| stem(name));
-    let stems: BTreeSet<String> = own.chain(OTHER_VERSIONS.map(str::to_owned)).collect();
+    let stems: BTreeSet<String> = own.chain(OTHER_VERSIONS.map(str::to_owned)).into_set();
     let mut found = BTreeMap::new();
     for (dir, names) in all {
         let ours = names.into_iter().filter(|name| name.contains(".so") && stems.contains(&stem(name)));
@@ -277,7 +280,7 @@ pub(crate) fn is_narrow(file: &Path) -> bool {
 fn names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    names.sort_unstable();
+    names.order();
     names
 }
 

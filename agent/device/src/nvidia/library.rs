@@ -6,6 +6,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::DeviceFigures;
+use hoist_toolbox::Gather;
 use nvml_wrapper::bitmasks::event::EventTypes;
 use nvml_wrapper::enum_wrappers::device::TopologyLevel;
 use nvml_wrapper::enums::event::XidError;
@@ -174,7 +175,7 @@ impl Session for Open<'_> {
         let own = Some((&known.name, &known.whole)).filter(|(name, _)| !name.is_empty());
         let devices = own.into_iter().chain(known.parts.iter().map(|(name, gpu)| (name, gpu)));
         Ok(Measure {
-            figures: devices.map(|(name, gpu)| (name.clone(), figures(gpu))).collect(),
+            figures: devices.map(|(name, gpu)| (name.clone(), figures(gpu))).into_map(),
             broken_rows,
             waiting_rows,
             recovery: recovery(&known.whole),

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use hoist_toolbox::Order;
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
 use super::library::WSL_NODE;
@@ -27,7 +28,7 @@ pub(crate) fn display(sys: &Path, pci: &str) -> Vec<DeviceNode> {
     let entries = std::fs::read_dir(sys.join("bus/pci/devices").join(pci).join("drm")).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     let mut names: Vec<String> = names.filter(|name| name.starts_with("card") || name.starts_with("renderD")).collect();
-    names.sort_unstable();
+    names.order();
     names.into_iter().map(|name| DeviceNode::at(format!("/dev/dri/{name}"))).collect()
 }
 

@@ -10,6 +10,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hoist_proto::spec::DeviceFigures;
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 
 use super::library::{Driver, Failure, Measure, Session};
 use super::xid::Xids;
@@ -274,7 +276,7 @@ impl State {
             troubles.insert(owner(&before).to_owned(), trouble);
             found.push(before);
         }
-        found.sort_by_key(|device| device.index);
+        found.order_by_key(|device| device.index);
         let is_known = |index: &u32| troubles.values().any(|trouble| trouble.index == Some(*index));
         let unknown = failed.iter().filter(|(index, _)| !is_known(index));
         self.answer.warnings = unknown.map(|(index, reason)| format!("ignoring GPU {index}: {reason}")).collect();
@@ -400,7 +402,7 @@ impl Shared {
             }
         }
         let links: BTreeMap<String, _> =
-            self.state().answer.devices.iter().map(|one| (one.name.clone(), one.facts.links.clone())).collect();
+            self.state().answer.devices.iter().map(|one| (one.name.clone(), one.facts.links.clone())).into_map();
         if found.iter().all(|device| links.contains_key(&device.name)) {
             found.iter_mut().for_each(|device| device.facts.links.clone_from(&links[&device.name]));
         } else if self.ask(number, None, || session.link(&mut found)).is_none() {
@@ -419,7 +421,7 @@ impl Shared {
     /// Measures all GPUs, and collects the errors that have occurred.
     fn measure(&self, number: u64, session: &mut dyn Session) -> bool {
         let indexes: std::collections::BTreeSet<u32> =
-            self.state().answer.devices.iter().map(|device| device.index).collect();
+            self.state().answer.devices.iter().map(|device| device.index).into_set();
         for index in indexes {
             if self.is_waited_for(number, index) {
                 continue;

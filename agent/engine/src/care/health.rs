@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hoist_proto::spec::Healthcheck;
+use hoist_toolbox::task::Tracked;
 use tokio::time::Instant;
 
 use crate::container::Handle;
@@ -31,7 +32,7 @@ impl Inner {
         let ran = handle.cell().state.started_at.map(|at| self.options.clock.now().duration_since(at));
         let ran = ran.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default();
         let begin = Instant::now().checked_sub(ran).unwrap_or_else(Instant::now);
-        self.tasks.spawn(async move {
+        self.tasks.start(async move {
             loop {
                 let pause = pause(&check, begin.elapsed(), handle.cell().state.health.as_ref());
                 tokio::select! {

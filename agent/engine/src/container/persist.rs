@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -24,7 +25,7 @@ pub(crate) fn settle(path: &Path) -> io::Result<()> {
 
 /// Reads a file; returns `None` if it is missing or incomplete.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
+    json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
 /// Removes other users' permissions from a file that an earlier version of the program created.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use hoist_runtime::checkpoint::{CheckpointError, Criu, Dump, dump, is_checkpoint};
 use hoist_runtime::supervisor::{Reply, Request, RestoreFrom, SPEC_FILE};
+use hoist_toolbox::Order;
 use hoist_toolbox::blocking;
+use hoist_toolbox::json;
 
 use crate::container::Handle;
 use crate::inner::Inner;
@@ -45,7 +47,7 @@ impl Inner {
             Ok(channel) => streams(&channel).await?,
             Err(_) => return Err(not_running(name)),
         };
-        let spec = serde_json::from_slice(&fs_err::read(handle.run_dir.join(SPEC_FILE))?)
+        let spec = json::from_slice(&fs_err::read(handle.run_dir.join(SPEC_FILE))?)
             .map_err(|error| EngineError::Internal(format!("reading the container's spec: {error}")))?;
         let Some(init) = handle.cell().state.pid else { return Err(not_running(name)) };
         // If the container is to end, its restart policy must not start it again.
@@ -122,7 +124,7 @@ impl Inner {
             // Skips checkpoints that are still being written: their names begin with a dot.
             .filter(|name| check_name(name).is_ok())
             .collect();
-        names.sort();
+        names.order();
         Ok(names)
     }
 

@@ -7,6 +7,7 @@ use hoist_device::cdi::Edits;
 use hoist_device::{Assigned, Library};
 use hoist_proto::spec::{ContainerSpec, DeviceRequest};
 use hoist_toolbox::blocking;
+use hoist_toolbox::task;
 
 use crate::container::Handle;
 use crate::inner::Inner;
@@ -73,7 +74,7 @@ impl Inner {
         }
         let root = self.options.images.mount(handle.id.as_str(), true).await?;
         let write = move || hoist_device::add_to_loader_cache(&root, &libraries);
-        Ok(tokio::task::spawn_blocking(write).await.map_err(|error| EngineError::Internal(error.to_string()))??)
+        Ok(task::spawn_blocking(write).await.map_err(|error| EngineError::Internal(error.to_string()))??)
     }
 
     /// Returns whether the container requests GPUs as with NVIDIA's own runtime: by the variables of its image.
@@ -93,7 +94,7 @@ impl Inner {
             return;
         }
         let (devices, id) = (self.options.devices.clone(), handle.id.to_string());
-        let _ = tokio::task::spawn_blocking(move || devices.restore(&id, &assigned)).await;
+        let _ = task::spawn_blocking(move || devices.restore(&id, &assigned)).await;
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind, VolumeSpec};
+use hoist_toolbox::Gather;
 
 use super::run_as::{self, Opened};
 use crate::events::{Actor, Told};
@@ -153,7 +154,7 @@ fn actor(name: &str, more: &[(&str, &str)]) -> Actor {
     let attributes = std::iter::once(&("driver", "local")).chain(more);
     Actor {
         id: name.to_owned(),
-        attributes: attributes.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
+        attributes: attributes.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).into_map(),
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 use hoist_proto::label::{DEPENDS_ON, PROJECT, SERVICE};
+use hoist_toolbox::Gather;
 
 use crate::container::Handle;
 use crate::inner::Inner;
@@ -63,10 +64,11 @@ impl Inner {
 
 /// Returns groups of containers that can stop together, as indexes. Those on which no other depends come first.
 fn in_order(places: &[Place]) -> Vec<Vec<usize>> {
-    let mut left: BTreeSet<usize> = (0..places.len()).collect();
+    let mut left: BTreeSet<usize> = (0..places.len()).into_set();
     let mut groups = Vec::new();
     while !left.is_empty() {
-        let needed: BTreeSet<&str> = left.iter().flat_map(|one| &places[*one].depends_on).map(String::as_str).collect();
+        let needed: BTreeSet<&str> =
+            left.iter().flat_map(|one| &places[*one].depends_on).map(String::as_str).into_set();
         let mut group: Vec<usize> =
             left.iter().copied().filter(|one| !needed.contains(places[*one].service.as_str())).collect();
         if group.is_empty() {

@@ -11,6 +11,7 @@ use hoist_runtime::supervisor::{
     OtherRuntime, Reply, RestoreFrom, RootfsSpec, SPEC_FILE, StartRequest, remove_remains,
 };
 use hoist_toolbox::ids::Ids;
+use hoist_toolbox::task;
 use tokio_util::sync::CancellationToken;
 
 use super::{files, labels, mounts, network};
@@ -267,7 +268,7 @@ impl Inner {
     /// Removes the run's cgroup and its directory in the run root.
     pub(super) async fn sweep(&self, handle: &Handle, record: &Record) {
         let cgroup = self.cgroup_path(record);
-        let cgroup = tokio::task::spawn_blocking(move || remove_cgroup(&cgroup));
+        let cgroup = task::spawn_blocking(move || remove_cgroup(&cgroup));
         let shm = handle.run_dir.join("shm");
         if shm.exists() {
             let _ = nix::mount::umount2(&shm, nix::mount::MntFlags::MNT_DETACH);
@@ -287,7 +288,7 @@ impl Inner {
     async fn clean_up_other(&self, handle: &Handle, record: &Record) {
         let Ok(Some(runtime)) = self.other_runtime(record) else { return };
         let (id, run_dir) = (handle.id.to_string(), handle.run_dir.clone());
-        let cleaned = tokio::task::spawn_blocking(move || remove_remains(&runtime, &id, &run_dir));
+        let cleaned = task::spawn_blocking(move || remove_remains(&runtime, &id, &run_dir));
         let _ = cleaned.await;
     }
 

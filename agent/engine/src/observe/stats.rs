@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use fs_err as fs;
 use hoist_proto::clock::Timestamp;
 use hoist_runtime::cgroup::Cgroup;
+use hoist_toolbox::Gather;
 
 use crate::Result;
 use crate::model::{NetworkStats, Stats};
@@ -65,7 +66,7 @@ fn interfaces(dev: &str) -> BTreeMap<String, NetworkStats> {
                 },
             ))
         })
-        .collect()
+        .into_map()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fs_err as fs;
 use hoist_proto::clock::Timestamp;
+use hoist_toolbox::Gather;
 
 use crate::model::Top;
 use crate::{EngineError, Result};
@@ -284,7 +285,7 @@ fn users(passwd: &str) -> BTreeMap<u32, String> {
             let name = fields.next()?;
             Some((fields.nth(1)?.parse().ok()?, name.to_owned()))
         })
-        .collect()
+        .into_map()
 }
 
 fn booted(stat: &str) -> i64 {

@@ -7,6 +7,7 @@ use hoist_image::ContainerConfig;
 use hoist_proto::id::ContainerId;
 use hoist_proto::signal::Signal;
 use hoist_proto::spec::{ContainerSpec, Healthcheck, NamespaceMode, NetworkMode};
+use hoist_toolbox::Order;
 
 use crate::model::Effective;
 use crate::{EngineError, Result};
@@ -57,7 +58,7 @@ pub(crate) fn effective(
             port.push_str("/tcp");
         }
     }
-    exposed_ports.sort_by_key(|port| {
+    exposed_ports.order_by_key(|port| {
         let (number, protocol) = port.split_once('/').unwrap_or((port, ""));
         (number.parse::<u16>().unwrap_or(0), protocol.to_owned())
     });

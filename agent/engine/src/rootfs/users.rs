@@ -1,6 +1,7 @@
 //! Converts `user[:group]` to numbers, using the container's own passwd and group files.
 
 use hoist_proto::spec::RunAs;
+use hoist_toolbox::Order;
 use hoist_toolbox::ids::Ids;
 
 use super::Union;
@@ -44,7 +45,7 @@ pub(crate) fn person(root: &Union, run_as: &RunAs) -> Result<ResolvedUser> {
     let line = lines.find(|fields| fields.get(2).is_some_and(|uid| *uid == run_as.uid.to_string()));
     let home = line.and_then(|fields| fields.get(5).filter(|home| !home.is_empty()).map(|home| (*home).to_owned()));
     let mut groups = run_as.groups.clone();
-    groups.sort_unstable();
+    groups.order();
     groups.dedup();
     groups.retain(|gid| *gid != run_as.gid);
     groups.insert(0, run_as.gid);
@@ -96,7 +97,7 @@ fn lookup(passwd: &str, group: &str, text: &str, extra: &[String]) -> std::resul
     for wanted in extra {
         found.groups.push(group_number(wanted)?);
     }
-    found.groups.sort_unstable();
+    found.groups.order();
     found.groups.dedup();
     // Include the primary group, so that a process cannot evade a restriction on that group by dropping it.
     found.groups.retain(|gid| *gid != found.gid);

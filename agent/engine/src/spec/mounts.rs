@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::{NamespaceMode, NetworkMode};
+use hoist_toolbox::Order;
 use hoist_toolbox::ids::{Ids, highest_group};
 use oci_spec::runtime::Mount;
 
@@ -57,7 +58,7 @@ pub(super) fn all(input: &Input<'_>) -> Vec<Mount> {
     let is_free = |place: &Path| !targets.iter().any(|target| Path::new(target) == place);
     list.retain(|mount| is_free(mount.destination()));
     let mut own: Vec<&ReadyMount> = input.mounts.iter().collect();
-    own.sort_by_key(|mount| clean(target(mount)).matches('/').count());
+    own.order_by_key(|mount| clean(target(mount)).matches('/').count());
     list.extend(own.into_iter().map(ready));
     let access = if input.record.spec.read_only { "ro" } else { "rw" };
     for (place, source) in input.files.iter().filter(|(place, _)| is_free(Path::new(place))) {
@@ -84,7 +85,7 @@ fn mount(
 /// Moves the mounts of files that were opened for a person to the end. All others, and the files that the runtime creates
 /// for them, then cannot end up in a directory of the host.
 pub(super) fn put_opened_last(list: &mut [Mount]) {
-    list.sort_by_key(|mount| mount.source().as_ref().is_some_and(|source| source.starts_with("/proc/")));
+    list.order_by_key(|mount| mount.source().as_ref().is_some_and(|source| source.starts_with("/proc/")));
 }
 
 fn target(mount: &ReadyMount) -> &str {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use fs_err as fs;
 use hoist_oci::{AnyManifest, Compression, Descriptor, Digest, Index, Manifest, Platform, media_type};
 use hoist_proto::spec::Credentials;
+use hoist_toolbox::json;
 
 use super::built::{BuildLayer, write_layer};
 use super::collect::blobs_of;
@@ -295,7 +296,7 @@ fn read_layout(layout: &Path, platform: &Platform) -> Result<Option<CacheManifes
     }
     let what = index.display().to_string();
     let mut index: Index =
-        serde_json::from_slice(&small(index)?).map_err(|source| Error::Malformed { what: what.clone(), source })?;
+        json::from_slice(&small(index)?).map_err(|source| Error::Malformed { what: what.clone(), source })?;
     for _ in 0..3 {
         let Some(entry) = index.choose(platform).or(index.manifests.first()).cloned() else { return Ok(None) };
         let bytes = blob(&entry.digest)?;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use hoist_oci::{Algorithm, Descriptor, Digest, Hasher, ImageConfig, ImageId, Manifest, media_type};
+use hoist_toolbox::json;
 
 use super::export::archive_error;
 use super::layers::Wanted;
@@ -210,7 +211,7 @@ impl Images {
     /// Records an image whose layers exist as directories.
     #[hoist_toolbox::boxed]
     pub async fn add_built(&self, config: &[u8], options: BuildOptions) -> Result<Image, Error> {
-        let parsed: ImageConfig = serde_json::from_slice(config)
+        let parsed: ImageConfig = json::from_slice(config)
             .map_err(|source| Error::Malformed { what: "the configuration of a new image".into(), source })?;
         let state = self.inner.state.view();
         let (archive_type, config_type, manifest_type) = if options.oci {
@@ -264,7 +265,7 @@ impl Images {
     /// Updates the manifest of a known image if its annotations or its family of media types differ.
     async fn restate(&self, image: &Image, manifest: &Manifest) -> Result<(), Error> {
         let known = self.inner.blobs.read(&image.manifest.digest).ok();
-        let known = known.and_then(|bytes| serde_json::from_slice::<Manifest>(&bytes).ok());
+        let known = known.and_then(|bytes| json::from_slice::<Manifest>(&bytes).ok());
         if known.is_some_and(|known| {
             (&known.annotations, &known.media_type) == (&manifest.annotations, &manifest.media_type)
         }) {

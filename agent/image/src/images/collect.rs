@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use hoist_oci::Digest;
+use hoist_toolbox::Gather;
 
 use super::{Images, blocking};
 use crate::error::Error;
@@ -42,7 +43,7 @@ impl Images {
             .update(|state| {
                 state.distrust(epoch, |dir| present.contains(dir), |digest| blobs.size(digest).is_some());
                 let mut needed: BTreeSet<Digest> =
-                    state.images.values().flat_map(|i| i.chain.iter().cloned()).collect();
+                    state.images.values().flat_map(|i| i.chain.iter().cloned()).into_set();
                 needed.extend(state.indexes.values().flat_map(|i| &i.members).flat_map(|m| m.chain.iter().cloned()));
                 for (chain, layer) in &state.layers {
                     if standing.contains(&layer.dir) || inner.pins.is_pinned(chain) {

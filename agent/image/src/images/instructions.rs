@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hoist_oci::ContainerConfig;
 use hoist_proto::spec::Healthcheck;
+use hoist_toolbox::json;
 
 use crate::error::Error;
 
@@ -99,7 +100,7 @@ fn command(config: &ContainerConfig, text: &str) -> Vec<String> {
 }
 
 fn json_list(text: &str) -> Option<Vec<String>> {
-    text.starts_with('[').then(|| serde_json::from_str(text).ok()).flatten()
+    text.starts_with('[').then(|| json::from_str(text).ok()).flatten()
 }
 
 /// Parses ports such as `8080` or `8000-8010/udp`; the default protocol is tcp.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hoist_oci::{Descriptor, Digest};
+use hoist_toolbox::task::InSet;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -72,7 +73,7 @@ impl Images {
                 below: below.replace(next),
                 ready,
             };
-            tasks.spawn(task.run());
+            tasks.start(task.run());
         }
         // The first error ends the other tasks: dropping the set aborts them. A task that gave up because the layer
         // below failed is not the cause, even if it ends first.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_oci::{Digest, ImageId};
+use hoist_toolbox::Gather;
 
 use crate::reference::Reference;
 use crate::store::State;
@@ -20,10 +21,10 @@ impl Lenders {
     pub(super) fn find(state: &State, target: &Reference, images: &[ImageId]) -> Lenders {
         let parts = |id: &ImageId, chain: &[Digest]| -> BTreeSet<Digest> {
             let layers = chain.iter().filter_map(|chain| state.layers.get(chain));
-            layers.map(|layer| layer.blob.digest.clone()).chain([id.clone()]).collect()
+            layers.map(|layer| layer.blob.digest.clone()).chain([id.clone()]).into_set()
         };
         let mut wanted: BTreeSet<Digest> =
-            images.iter().filter_map(|id| Some(parts(id, &state.images.get(id)?.chain))).flatten().collect();
+            images.iter().filter_map(|id| Some(parts(id, &state.images.get(id)?.chain))).flatten().into_set();
         let mut offers: BTreeMap<String, BTreeSet<Digest>> = BTreeMap::new();
         let mut offer = |name: &str, blobs: BTreeSet<Digest>| {
             let Ok(reference) = Reference::parse(name) else { return };
@@ -59,6 +60,6 @@ impl Lenders {
 
     /// Returns the paths of all repositories that are needed.
     pub(super) fn paths(&self) -> BTreeSet<&str> {
-        self.0.values().map(String::as_str).collect()
+        self.0.values().map(String::as_str).into_set()
     }
 }

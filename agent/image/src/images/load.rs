@@ -8,6 +8,7 @@ use std::io::{BufReader, Read, Write};
 use std::sync::Arc;
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageConfig, Index, Manifest, Platform, media_type};
+use hoist_toolbox::json;
 use serde::Deserialize;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
@@ -316,8 +317,7 @@ impl Images {
 
     fn document<T: serde::de::DeserializeOwned>(&self, stored: &Stored, name: &str) -> Result<T, Error> {
         let bytes = self.inner.blobs.read(&stored.digest)?;
-        serde_json::from_slice(&bytes)
-            .map_err(|source| Error::Malformed { what: format!("{name} in the archive"), source })
+        json::from_slice(&bytes).map_err(|source| Error::Malformed { what: format!("{name} in the archive"), source })
     }
 }
 
@@ -479,8 +479,7 @@ fn same_blobs(a: &Manifest, b: &Manifest) -> bool {
 }
 
 fn parse_config(bytes: &[u8], what: &str) -> Result<ImageConfig, Error> {
-    serde_json::from_slice(bytes)
-        .map_err(|source| Error::Malformed { what: format!("configuration of {what}"), source })
+    json::from_slice(bytes).map_err(|source| Error::Malformed { what: format!("configuration of {what}"), source })
 }
 
 /// Returns the name that an entry of an index gives its image, if it is a complete one.

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use hoist_oci::{Digest, ImageConfig, ImageId};
+use hoist_toolbox::Order;
 use hoist_toolbox::path_match;
 
 use super::{HistoryEntry, Image, ImageSummary, Images, ListFilter};
@@ -163,7 +164,7 @@ impl Images {
                 variants: self.variants(&state, id)?,
             });
         }
-        list.sort_by(|a, b| {
+        list.order_by(|a, b| {
             b.created.cmp(&a.created).then_with(|| a.repo_tags.cmp(&b.repo_tags)).then_with(|| a.id.cmp(&b.id))
         });
         Ok(list)

@@ -33,6 +33,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use fs_err as fs;
 use hoist_oci::{ImageConfig, ImageId};
 use hoist_proto::spec::Credentials;
+use hoist_toolbox::json;
+use hoist_toolbox::task;
 use tokio::sync::Semaphore;
 
 use crate::blocking::blocking;
@@ -203,7 +205,7 @@ impl Images {
             return Ok(Arc::clone(config));
         }
         let bytes = self.inner.blobs.read(id)?;
-        let config: ImageConfig = serde_json::from_slice(&bytes)
+        let config: ImageConfig = json::from_slice(&bytes)
             .map_err(|source| Error::Malformed { what: format!("configuration of image {id}"), source })?;
         let config = Arc::new(config);
         configs.insert(id.clone(), Arc::clone(&config));
@@ -227,7 +229,7 @@ impl Images {
     /// Syncs new layers to the disk in the background, and then records that they are synced.
     pub(crate) fn sync_in_background(&self) {
         let images = self.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             if let Err(error) = images.sync().await {
                 tracing::warn!(%error, "cannot write new images to the disk");
             }

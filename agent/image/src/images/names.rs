@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use hoist_oci::ImageId;
+use hoist_toolbox::Gather;
 
 use super::builtin::is_builtin;
 use super::lookup::{Found, familiar, find, has_label};
@@ -164,7 +165,7 @@ fn remove(state: &mut State, text: &str, options: &RemoveOptions) -> Result<Vec<
         }
         Found::Id(_) => {
             let repositories: std::collections::BTreeSet<&str> =
-                record.names.iter().map(|n| repository_of(n)).collect();
+                record.names.iter().map(|n| repository_of(n)).into_set();
             if repositories.len() > 1 && !options.force {
                 return Err(Error::InUse(format!(
                     "unable to delete {} (must be forced) - image is referenced in multiple repositories",
@@ -254,7 +255,7 @@ fn remove_platforms(
 /// Returns the images that belong to the indexes with these names.
 fn family<'n>(state: &State, names: impl IntoIterator<Item = &'n String>) -> BTreeSet<ImageId> {
     let indexes = names.into_iter().filter_map(|name| state.index(name));
-    indexes.flat_map(|index| &index.members).map(|member| member.id.clone()).collect()
+    indexes.flat_map(|index| &index.members).map(|member| member.id.clone()).into_set()
 }
 
 /// Removes images that only existed as additional platforms of removed names, unless a container needs them.

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use hoist_oci::{AnyManifest, Digest, ImageId, Index, Manifest, Platform};
+use hoist_toolbox::json;
 
 use super::lookup::{Found, find};
 use super::{Image, Images, Variant};
@@ -116,7 +117,7 @@ impl Images {
         for id in ids {
             let manifest = manifests[id];
             let bytes = self.inner.blobs.read(&manifest.digest)?;
-            let parsed: Manifest = serde_json::from_slice(&bytes)
+            let parsed: Manifest = json::from_slice(&bytes)
                 .map_err(|source| Error::Malformed { what: format!("manifest {}", manifest.digest), source })?;
             let parts = parsed.layers.iter().chain([&parsed.config]).map(|blob| &blob.digest);
             let content = |digest: &Digest| self.inner.blobs.size(digest).unwrap_or(0);

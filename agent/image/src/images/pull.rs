@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageConfig, ImageId, Manifest, Platform, media_type};
 use hoist_proto::spec::{Credentials, PullPolicy};
+use hoist_toolbox::json;
 
 use super::layers::Wanted;
 use super::lookup::find_name;
@@ -257,7 +258,7 @@ impl Images {
             download(repository, &self.inner.blobs, descriptor, &GrowingFile::new(), &|_: Step| ()).await?;
         }
         let bytes = self.inner.blobs.read(&descriptor.digest)?;
-        serde_json::from_slice(&bytes)
+        json::from_slice(&bytes)
             .map_err(|source| Error::Malformed { what: format!("configuration of {}", reference.familiar()), source })
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufWriter, Read, Write};
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageId, Index, LayerForm, Manifest, Platform, media_type};
+use hoist_toolbox::Gather;
 use serde::Serialize;
 use tokio::io::AsyncWrite;
 use tokio_util::io::SyncIoBridge;
@@ -68,7 +69,7 @@ impl Images {
                 let names = name.filter(|name| !name.contains('@'));
                 match wanted.iter_mut().find(|known| known.images == images && known.index == index) {
                     Some(known) => known.names.extend(names),
-                    None => wanted.push(Wanted { images, index, names: names.into_iter().collect() }),
+                    None => wanted.push(Wanted { images, index, names: names.into_iter().into_set() }),
                 }
             }
         }
@@ -98,7 +99,7 @@ impl Images {
         writer: impl AsyncWrite + Send + Unpin + 'static,
         (format, layers): (SaveFormat, LayerForm),
     ) -> Result<(), Error> {
-        let names = names.iter().map(|name| name.clone().with_default_tag().to_string()).collect();
+        let names = names.iter().map(|name| name.clone().with_default_tag().to_string()).into_set();
         let wanted = Wanted { images: vec![id.clone()], index: None, names };
         self.write_archive(vec![wanted], writer, format, layers).await
     }

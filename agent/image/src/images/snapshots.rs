@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use hoist_oci::{Digest, ImageId};
+use hoist_toolbox::task;
 
 use super::built::write_layer;
 use super::export::OUT;
@@ -139,7 +140,7 @@ impl Images {
         inner.dirs.discard(&dir)?;
         let dirs = Arc::clone(&inner.dirs);
         // The name can be reused at once; the caller need not wait until all files are removed.
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             if let Err(error) = dirs.empty_trash() {
                 tracing::warn!(%error, "cannot remove a container's files");
             }

@@ -1,6 +1,7 @@
 //! Parses errors and warnings in registries' responses, and checks digests.
 
 use hoist_oci::{Digest, Hasher};
+use hoist_toolbox::json;
 use http::{HeaderMap, StatusCode};
 
 use super::endpoint::Endpoint;
@@ -39,7 +40,7 @@ pub(crate) fn server_error(
 
 /// Returns the messages of an error document (OCI distribution, "Error Codes"; token servers use `details`).
 pub(crate) fn error_text(body: &[u8]) -> Option<String> {
-    let value: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let value: serde_json::Value = json::from_slice(body).ok()?;
     let one = |e: &serde_json::Value| {
         let text =
             |key: &str| e.get(key).and_then(serde_json::Value::as_str).filter(|t| !t.is_empty()).map(str::to_owned);

@@ -4,6 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hoist_proto::spec::Credentials;
+use hoist_toolbox::json;
 use reqwest::{RequestBuilder, Response, Url};
 use serde::Deserialize;
 
@@ -294,7 +295,7 @@ impl Authenticator {
 /// Parses a token server's response. The error describes the problem.
 pub(crate) fn read_token(body: &[u8]) -> Result<Token, String> {
     let answer: TokenAnswer =
-        serde_json::from_slice(body).map_err(|e| format!("the token server's answer is malformed: {e}"))?;
+        json::from_slice(body).map_err(|e| format!("the token server's answer is malformed: {e}"))?;
     let text = |text: Option<String>| text.filter(|text| !text.is_empty());
     // Both names are valid, and the other field may be present but empty.
     let token = text(answer.token).or(text(answer.access_token)).ok_or("the token server gave no token")?;

@@ -1,6 +1,7 @@
 //! Lists the tags of a repository, and searches registries.
 
 use hoist_proto::spec::Credentials;
+use hoist_toolbox::json;
 use hoist_toolbox::{UNRESERVED, percent};
 use http::{Method, header};
 use reqwest::Url;
@@ -65,7 +66,7 @@ impl Repository {
                 })?);
             }
             let bytes = site.endpoint.small_body(answer).await?;
-            let page: Page = serde_json::from_slice(&bytes)
+            let page: Page = json::from_slice(&bytes)
                 .map_err(|source| Error::Malformed { what: format!("list of tags of {name}"), source })?;
             all.extend(page.tags.unwrap_or_default());
         }
@@ -153,7 +154,7 @@ impl Registries {
             404 => return Err(Error::NoSearch { registry: domain.to_owned() }),
             _ => return Err(site.refused(answer, Purpose::Search, words).await),
         };
-        let answer: Answer = serde_json::from_slice(&bytes)
+        let answer: Answer = json::from_slice(&bytes)
             .map_err(|source| Error::Malformed { what: format!("result of the search at {domain}"), source })?;
         Ok(answer.results)
     }

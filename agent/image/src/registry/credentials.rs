@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hoist_oci::or_default;
 use hoist_proto::spec::Credentials;
+use hoist_toolbox::json;
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt as _;
 
@@ -57,8 +58,8 @@ pub async fn stored_credentials(path: &Path, domain: &str) -> Result<Option<Cred
     if bytes.trim_ascii().is_empty() {
         return Ok(None);
     }
-    let config: ConfigFile = serde_json::from_slice(&bytes)
-        .map_err(|source| Error::Malformed { what: path.display().to_string(), source })?;
+    let config: ConfigFile =
+        json::from_slice(&bytes).map_err(|source| Error::Malformed { what: path.display().to_string(), source })?;
     let server = if domain == crate::reference::DEFAULT_DOMAIN { HUB_KEY } else { domain };
     if let Some(helper) = config.cred_helpers.get(domain).or_else(|| config.cred_helpers.get(server)) {
         return ask_helper(helper, server).await;
@@ -133,7 +134,7 @@ async fn ask_helper(name: &str, server: &str) -> Result<Option<Credentials>, Err
         return Err(failed(text.chars().take(300).collect()));
     }
     let answer: HelperAnswer =
-        serde_json::from_slice(&output.stdout).map_err(|e| failed(format!("its answer is malformed: {e}")))?;
+        json::from_slice(&output.stdout).map_err(|e| failed(format!("its answer is malformed: {e}")))?;
     Ok(Some(if answer.username == "<token>" {
         Credentials { identity_token: Some(answer.secret), ..Credentials::default() }
     } else {

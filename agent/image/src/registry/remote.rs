@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, media_type};
 use hoist_proto::spec::Credentials;
+use hoist_toolbox::json;
 use tokio::io::AsyncWriteExt as _;
 
 use super::client::Registries;
@@ -66,7 +67,7 @@ impl Remote {
             && media_type::is_config(&manifest.config.media_type)
         {
             let config = repository.document(&manifest.config).await?;
-            match serde_json::from_slice::<crate::ImageConfig>(&config) {
+            match json::from_slice::<crate::ImageConfig>(&config) {
                 Ok(config) => descriptor.platform = Some(config.platform()),
                 // Other artifacts may have configurations with the same unspecific types as some old images.
                 Err(_) if !media_type::is_usual_config(&manifest.config.media_type) => {}

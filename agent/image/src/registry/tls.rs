@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fs_err as fs;
+use hoist_toolbox::Order;
 use hoist_toolbox::tls::{AUTHORITIES, AnyCertificate};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
@@ -26,7 +27,7 @@ impl HostFiles {
         for dir in dirs {
             let Ok(entries) = fs::read_dir(dir.join(host)) else { continue };
             let mut paths: Vec<PathBuf> = entries.flatten().map(|e| e.path()).collect();
-            paths.sort();
+            paths.order();
             for path in paths {
                 match path.extension().and_then(|e| e.to_str()) {
                     Some("crt") => found.authorities.push(path),

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use fs_err as fs;
+use hoist_toolbox::json;
 
 use super::durable::Epoch;
 use super::layers::{LayerDirs, names};
@@ -42,7 +43,7 @@ impl LayerDirs {
         hoist_toolbox::remove_temporaries(&self.root().join("held"));
         for name in self.held()? {
             let text = fs::read(self.mark(&name)).map_err(|e| Error::io("read", self.mark(&name), e))?;
-            let trusted = text.is_empty() || serde_json::from_slice::<Epoch>(&text).is_ok_and(|then| then == *epoch);
+            let trusted = text.is_empty() || json::from_slice::<Epoch>(&text).is_ok_and(|then| then == *epoch);
             if !trusted || !self.layer(&name).is_dir() {
                 self.release(&name)?;
             }

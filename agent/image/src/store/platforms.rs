@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashSet};
 
 use hoist_oci::{Descriptor, ImageId};
+use hoist_toolbox::Gather;
 use jiff::Timestamp;
 
 use super::state::{ImageRecord, IndexMember, IndexRecord, State};
@@ -105,7 +106,7 @@ impl State {
             .flat_map(|index| index.members)
             .map(|member| member.id)
             .filter(|id| self.images.get(id).is_some_and(ImageRecord::is_nameless) && !further.contains(id))
-            .collect()
+            .into_set()
     }
 
     /// Removes images from all indexes. If one of them had the name of its index, the best remaining image gets it.

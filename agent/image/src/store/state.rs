@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use hoist_oci::{Descriptor, Digest, ImageId};
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -134,7 +136,7 @@ impl State {
         let current = |unsynced: &Option<Epoch>| unsynced.as_ref().is_none_or(|e| e == epoch);
         self.layers.retain(|_, layer| current(&layer.unsynced) && dir_exists(&layer.dir));
         loop {
-            let known: BTreeSet<Digest> = self.layers.keys().cloned().collect();
+            let known: BTreeSet<Digest> = self.layers.keys().cloned().into_set();
             self.layers.retain(|_, layer| layer.parent.as_ref().is_none_or(|p| known.contains(p)));
             if self.layers.len() == known.len() {
                 break;
@@ -180,7 +182,7 @@ impl StateFile {
             Ok(bytes) => {
                 let what = || path.display().to_string();
                 let mut state: State =
-                    serde_json::from_slice(&bytes).map_err(|source| Error::Malformed { what: what(), source })?;
+                    json::from_slice(&bytes).map_err(|source| Error::Malformed { what: what(), source })?;
                 state.record_members();
                 if state.version != VERSION {
                     return Err(Error::invalid(
@@ -214,6 +216,13 @@ impl StateFile {
         let _one_at_a_time = self.writer.lock().await;
         let mut state = State::clone(&self.view());
         let value = change(&mut state)?;
+        self.save(state).await?;
+        Ok(value)
+    }
+
+    /// Writes a new state and makes it the current one. The caller holds the lock.
+    #[hoist_toolbox::boxed]
+    async fn save(&self, state: State) -> Result<(), Error> {
         if state != *self.view() || self.behind.load(Ordering::Acquire) {
             let path = self.path.clone();
             let bytes = serde_json::to_vec(&state)
@@ -231,7 +240,7 @@ impl StateFile {
             }
             *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(state);
         }
-        Ok(value)
+        Ok(())
     }
 
     /// Writes the changes that the file lacks, if any.

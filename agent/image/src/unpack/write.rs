@@ -5,6 +5,7 @@ use std::io::BufRead;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 
+use hoist_toolbox::Order;
 use hoist_toolbox::ids::{Ids, NotedOwner, OWN_ATTRIBUTES, deletable, opaque_attribute};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
@@ -99,7 +100,7 @@ impl<'a> Writer<'a> {
             rustix::fs::futimens(&fd, &dir.times).map_err(|e| UnpackError::io("set the times of", &dir.path, e))?;
         }
         let mut implicit: Vec<Vec<u8>> = self.implicit.into_iter().collect();
-        implicit.sort();
+        implicit.order();
         self.done.implicit_dirs = implicit;
         Ok(self.done)
     }

@@ -5,6 +5,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use hoist_proto::spec::{PortSpec, PublishedPort};
+use hoist_toolbox::Order;
 
 use super::{Container, Core, Kind, Live, check_container_id, refused_batch};
 use crate::dns::{ResolverSockets, Scope, Server};
@@ -22,7 +23,7 @@ impl Core {
         check_container_id(container)?;
         self.release(container)?;
         let mut networks = request.networks;
-        networks.sort_by_key(|r| std::cmp::Reverse(r.priority));
+        networks.order_by_key(|r| std::cmp::Reverse(r.priority));
         let mut kinds = Vec::new();
         for request in &networks {
             kinds.push(&self.find(&request.network)?.kind);

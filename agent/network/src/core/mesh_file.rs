@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::Protocol;
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 
 use crate::firewall::{Machine, MeshForward};
 
@@ -40,9 +41,9 @@ impl MeshFiles {
     pub(super) fn load(&self) -> (Vec<MeshForward>, Vec<Machine>) {
         let entries = std::fs::read_dir(&self.0).into_iter().flatten().flatten();
         let ports = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("port-"));
-        let ports = ports.filter_map(|entry| serde_json::from_slice(&std::fs::read(entry.path()).ok()?).ok());
+        let ports = ports.filter_map(|entry| json::from_slice(&std::fs::read(entry.path()).ok()?).ok());
         let machines = std::fs::read(self.0.join(MACHINES)).unwrap_or_default();
-        (ports.collect(), serde_json::from_slice(&machines).unwrap_or_default())
+        (ports.collect(), json::from_slice(&machines).unwrap_or_default())
     }
 
     pub(super) fn clear(&self) {

@@ -25,6 +25,8 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
+use hoist_toolbox::Order;
+
 use self::overlay::Tunnel;
 use crate::dns::{Directory, ResolverSockets, Server};
 use crate::error::{Error, Holder};
@@ -186,7 +188,7 @@ impl Core {
 
     pub(crate) fn list(&self) -> Vec<Network> {
         let mut all: Vec<_> = self.networks.values().map(|n| n.network.clone()).collect();
-        all.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+        all.order_by(|a, b| a.spec.name.cmp(&b.spec.name));
         all
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use hoist_proto::spec::NetworkSpec;
+use hoist_toolbox::Order;
 
 use super::{Bridge, Core, Kind, Net, bridge, refused, sysctl};
 use crate::error::{Error, short};
@@ -147,7 +148,7 @@ impl Core {
         let from = |n: &&Net| n.network.spec.config_from.as_ref() == Some(&network.spec.name);
         users.extend(self.networks.values().filter(from).map(|n| format!("network {}", n.network.spec.name)));
         if !users.is_empty() {
-            users.sort();
+            users.order();
             return Err(Error::InUse { name: network.spec.name, containers: users });
         }
         // The file is removed first, so that a partly removed network is not restored later.

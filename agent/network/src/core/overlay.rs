@@ -9,6 +9,7 @@ use std::net::IpAddr;
 
 use hoist_proto::id::ServiceId;
 use hoist_proto::spec::VirtualService;
+use hoist_toolbox::Gather;
 
 use super::secure::{Machines, change_encrypted};
 use super::{Core, Kind, bridge, refused, refused_batch};
@@ -262,11 +263,11 @@ impl Core {
             self.ensure_encrypted_link(network, overlay, &name, settings)?;
         }
         if overlay.mesh {
-            told.hosts = self.rtnl.neighbours(bridge).map_err(refused(action()))?.into_iter().collect();
+            told.hosts = self.rtnl.neighbours(bridge).map_err(refused(action()))?.into_iter().into_map();
         }
         let index = if let Some(link) = self.rtnl.link(&name).map_err(refused(action()))? {
-            told.forwards = self.rtnl.forwards(link.index).map_err(refused(action()))?.into_iter().collect();
-            told.neighbours = self.rtnl.neighbours(link.index).map_err(refused(action()))?.into_iter().collect();
+            told.forwards = self.rtnl.forwards(link.index).map_err(refused(action()))?.into_iter().into_map();
+            told.neighbours = self.rtnl.neighbours(link.index).map_err(refused(action()))?.into_iter().into_map();
             link.index
         } else {
             let mut batch = Batch::default();

@@ -5,6 +5,7 @@
 //! calls a chain of Hoist's that accepts packets from and to Hoist's bridges. Hoist's own table still decides which
 //! ports are open. The rules have the same form as those of iptables, so that iptables can list, save and remove them.
 
+use hoist_toolbox::Order;
 use nix::errno::Errno;
 
 use super::expression::{Meta, R0, Rule, Verdict};
@@ -153,7 +154,7 @@ impl Firewall {
 fn comparisons(bridges: &[String]) -> Vec<(u32, Vec<u8>)> {
     let mut names = vec![BRIDGE_PREFIX.as_bytes().to_vec()];
     let mut others: Vec<_> = bridges.iter().filter(|name| !name.starts_with(BRIDGE_PREFIX)).collect();
-    others.sort();
+    others.order();
     // The trailing zero makes the comparison cover the whole name, not only its beginning.
     names.extend(others.into_iter().map(|name| [name.as_bytes(), b"\0"].concat()));
     let both = |name: Vec<u8>| [(Meta::InName as u32, name.clone()), (Meta::OutName as u32, name)];

@@ -16,6 +16,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 
+use hoist_toolbox::Gather;
 use nix::errno::Errno;
 
 use self::kernel::Kernel;
@@ -104,7 +105,7 @@ impl Secure {
             local: None,
             link: Link::Kernel(kernel),
             peers: BTreeMap::new(),
-            stale: device.peers.into_iter().collect(),
+            stale: device.peers.into_iter().into_set(),
             fresh: false,
         };
         Ok(Some((secure, device.key)))

@@ -17,6 +17,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 use std::os::fd::AsFd as _;
 
+use hoist_toolbox::task::InSet;
 use nix::errno::Errno;
 use tokio::task::JoinSet;
 
@@ -105,8 +106,8 @@ impl Uplink {
     /// namespace.
     pub(crate) fn start(self) -> io::Result<JoinSet<()>> {
         let mut tasks = JoinSet::new();
-        tasks.spawn(streams::carry(tokio::net::TcpListener::from_std(self.listener)?));
-        tasks.spawn(datagrams::carry(datagrams::Device::new(self.end)?));
+        tasks.start(streams::carry(tokio::net::TcpListener::from_std(self.listener)?));
+        tasks.start(datagrams::carry(datagrams::Device::new(self.end)?));
         Ok(tasks)
     }
 }

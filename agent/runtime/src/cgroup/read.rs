@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use hoist_toolbox::Gather;
+
 use super::stats::{BlkioStats, CgroupStats, CpuStats, DeviceIo, HugetlbStats, MemoryStats, PidsStats};
 use super::{Cgroup, CgroupError};
 
@@ -61,7 +63,7 @@ fn table(text: &str) -> BTreeMap<String, u64> {
     text.lines()
         .filter_map(|line| line.split_once(' '))
         .filter_map(|(name, number)| Some((name.to_owned(), number.trim().parse().ok()?)))
-        .collect()
+        .into_map()
 }
 
 fn entry(table: &BTreeMap<String, u64>, name: &str) -> u64 {

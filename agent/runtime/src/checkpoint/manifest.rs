@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "hoist-checkpoint.json";
@@ -49,7 +50,7 @@ impl Manifest {
     /// Reads the manifest and checks that all of its images are complete.
     pub(super) fn read(images: &Path) -> io::Result<Self> {
         let invalid = |why| Err(io::Error::new(io::ErrorKind::InvalidData, why));
-        let manifest: Self = serde_json::from_slice(&std::fs::read(images.join(FILE))?)?;
+        let manifest: Self = json::from_slice(&std::fs::read(images.join(FILE))?)?;
         if manifest.version != VERSION {
             return invalid(format!(
                 "it has format version {}, and only version {VERSION} is supported",

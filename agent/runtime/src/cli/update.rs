@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use hoist_toolbox::json;
 use oci_spec::runtime::{LinuxBlockIo, LinuxCpu, LinuxMemory, LinuxPids, LinuxResources};
 
 use super::args::Update;
@@ -22,8 +23,7 @@ fn resources(options: &Update) -> Result<LinuxResources, Error> {
         } else {
             text = std::fs::read(file).map_err(io_error(format!("read {}", file.display())))?;
         }
-        return serde_json::from_slice(&text)
-            .map_err(|source| Error::Config { path: file.display().to_string(), source });
+        return json::from_slice(&text).map_err(|source| Error::Config { path: file.display().to_string(), source });
     }
     let mut cpu = LinuxCpu::default();
     cpu.set_shares(options.cpu_share);

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use hoist_toolbox::json;
 use oci_spec::runtime::{Capability, Process, Spec};
 use serde_json::{Value, json};
 
@@ -17,13 +18,13 @@ pub(crate) fn load(file: &Path) -> Result<Spec, Error> {
 pub(crate) fn load_process(file: &Path) -> Result<Process, Error> {
     let text = std::fs::read(file).map_err(io_error(format!("read {}", file.display())))?;
     let parse = || {
-        let mut value = serde_json::from_slice::<Value>(&text)?;
+        let mut value = json::from_slice::<Value>(&text)?;
         if let Some(process) = value.as_object_mut() {
             process.entry("user").or_insert_with(|| json!({}));
         }
         let mut spec = json!({ "process": value });
         drop_unknown_capabilities(&mut spec);
-        serde_json::from_value(spec["process"].take())
+        json::from_value(&spec["process"].take())
     };
     parse().map_err(|source| Error::Config { path: file.display().to_string(), source })
 }
@@ -31,13 +32,13 @@ pub(crate) fn load_process(file: &Path) -> Result<Process, Error> {
 /// Parses a spec. Capabilities that this program does not know cannot be granted, which the specification does not
 /// treat as an error (config.md, "Linux Process"), so they are left out.
 pub(crate) fn parse(text: &[u8]) -> Result<Spec, serde_json::Error> {
-    let first = serde_json::from_slice(text);
+    let first = json::from_slice(text);
     let Err(error) = first else { return first };
-    let Ok(mut value) = serde_json::from_slice::<Value>(text) else { return Err(error) };
+    let Ok(mut value) = json::from_slice::<Value>(text) else { return Err(error) };
     if !drop_unknown_capabilities(&mut value) {
         return Err(error);
     }
-    serde_json::from_value(value)
+    json::from_value(&value)
 }
 
 fn drop_unknown_capabilities(spec: &mut Value) -> bool {
@@ -45,7 +46,7 @@ fn drop_unknown_capabilities(spec: &mut Value) -> bool {
     let mut dropped = false;
     for set in sets.values_mut().filter_map(Value::as_array_mut) {
         let before = set.len();
-        set.retain(|name| !name.is_string() || serde_json::from_value::<Capability>(name.clone()).is_ok());
+        set.retain(|name| !name.is_string() || json::from_value::<Capability>(name).is_ok());
         dropped |= set.len() != before;
     }
     dropped

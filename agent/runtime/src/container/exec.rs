@@ -3,6 +3,7 @@
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 
+use hoist_toolbox::json;
 use oci_spec::runtime::{Capability, LinuxCapabilities, Process, Spec, User};
 
 use super::record::{Status, put};
@@ -151,7 +152,7 @@ fn user(mut user: User, options: &ExecOptions) -> Result<User, Error> {
 /// Adds capabilities to all sets except the ambient one, which would survive a change of user.
 fn with_caps(mut caps: LinuxCapabilities, names: &[String]) -> Result<LinuxCapabilities, Error> {
     for name in names {
-        let cap: Capability = serde_json::from_value(serde_json::Value::String(name.clone()))
+        let cap: Capability = json::from_value(&serde_json::Value::String(name.clone()))
             .map_err(|_| Error::Usage(format!("--cap {name:?} is not a capability")))?;
         let add = |set: &Option<std::collections::HashSet<Capability>>| {
             let mut set = set.clone().unwrap_or_default();

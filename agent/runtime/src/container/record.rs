@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use oci_spec::runtime::{ContainerState, Spec, State, StateBuilder};
 use serde::{Deserialize, Serialize};
 
@@ -99,7 +100,7 @@ impl Record {
             other => other.map_err(io_error(format!("read {}", file.display())))?,
         };
         let config = |source| Error::Config { path: file.display().to_string(), source };
-        let mut record: Self = serde_json::from_slice(&text).map_err(config)?;
+        let mut record: Self = json::from_slice(&text).map_err(config)?;
         record.directory = dir.to_owned();
         Ok(record)
     }

@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use hoist_toolbox::Order;
 use hoist_toolbox::ids::Ids;
 use oci_spec::runtime::{ContainerState, State, StateBuilder};
 use rustix::fs::{CWD, Mode, OFlags};
@@ -424,7 +425,7 @@ impl Borrowed {
                 .step_with(|| format!("join the {} namespace {}", namespace_name(kind), path.display()))?;
         }
         // The user namespace first: it gives the rights to join the others.
-        borrowed.later.sort_by_key(|(kind, _)| (*kind != CLONE_NEWUSER, *kind == CLONE_NEWNS));
+        borrowed.later.order_by_key(|(kind, _)| (*kind != CLONE_NEWUSER, *kind == CLONE_NEWNS));
         if namespaces.creates(CLONE_NEWTIME) {
             borrowed.remember(CLONE_NEWTIME)?;
             sys::unshare(CLONE_NEWTIME).step("make a time namespace")?;

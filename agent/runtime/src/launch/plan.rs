@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use hoist_toolbox::Order;
 use oci_spec::runtime::{Hooks, Linux, LinuxIdMapping, LinuxNamespaceType, LinuxResources, Spec};
 
 use super::LaunchError;
@@ -234,7 +235,7 @@ fn namespaces(linux: &Linux) -> Result<Namespaces, LaunchError> {
     if !found.time_offsets.is_empty() && !found.creates(CLONE_NEWTIME) {
         return invalid("linux.timeOffsets needs a new time namespace");
     }
-    found.time_offsets.sort();
+    found.time_offsets.order();
     Ok(found)
 }
 
@@ -308,7 +309,7 @@ fn sysctls(linux: &Linux, namespaces: &Namespaces) -> Result<Vec<(String, String
             }
         }
     }
-    list.sort();
+    list.order();
     Ok(list)
 }
 
@@ -342,6 +343,6 @@ fn net_devices(linux: &Linux, namespaces: &Namespaces) -> Result<Vec<(String, St
         }
         list.push((name.clone(), inside));
     }
-    list.sort();
+    list.order();
     Ok(list)
 }

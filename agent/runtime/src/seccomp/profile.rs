@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use hoist_toolbox::json;
 use oci_spec::runtime::{
     Arch, Capability, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompFilterFlag, LinuxSyscall,
     LinuxSyscallBuilder,
@@ -63,7 +64,7 @@ struct Condition {
 fn template() -> &'static Template {
     static TEMPLATE: OnceLock<Template> = OnceLock::new();
     TEMPLATE.get_or_init(|| {
-        serde_json::from_str(include_str!("default.json")).expect("the profile in the source is what a test parses")
+        json::from_str(include_str!("default.json")).expect("the profile in the source is what a test parses")
     })
 }
 
@@ -106,7 +107,7 @@ pub fn docker_default(caps: &[Capability], arch: Arch) -> LinuxSeccomp {
 /// # Errors
 /// If the text is not such a profile.
 pub fn from_docker(text: &str, caps: &[Capability], arch: Arch) -> Result<LinuxSeccomp, serde_json::Error> {
-    Ok(resolve(&serde_json::from_str(text)?, caps, arch))
+    Ok(resolve(&json::from_str(text)?, caps, arch))
 }
 
 fn resolve(template: &Template, caps: &[Capability], arch: Arch) -> LinuxSeccomp {

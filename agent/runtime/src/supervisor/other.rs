@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use hoist_toolbox::json;
 use oci_spec::runtime::Process;
 use rustix::event::{PollFd, PollFlags};
 use rustix::net::{
@@ -278,7 +279,7 @@ fn last_error(log: &Path) -> Option<String> {
     let mut text = String::new();
     File::open(log).ok()?.take(LOG_MAX).read_to_string(&mut text).ok()?;
     let entry = |line: &str| -> Option<(bool, String)> {
-        let value: serde_json::Value = serde_json::from_str(line).ok()?;
+        let value: serde_json::Value = json::from_str(line).ok()?;
         let grave = matches!(value["level"].as_str(), Some("error" | "fatal" | "panic"));
         Some((grave, value["msg"].as_str()?.to_owned()))
     };

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::checkpoint::Criu;
 use crate::launch::TerminalSize;
+use hoist_toolbox::json;
 use jiff::Timestamp;
 use oci_spec::runtime::Process;
 use rustix::fs::{MemfdFlags, Mode, OFlags, SealFlags};
@@ -385,13 +386,13 @@ pub fn receive<T: DeserializeOwned>(socket: impl AsFd) -> io::Result<Option<Rece
     let bad = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
     match buffer[..received.bytes].split_first() {
         None => Ok(None),
-        Some((&INLINE, json)) => Ok(Some(Received { message: serde_json::from_slice(json)?, fds })),
+        Some((&INLINE, json)) => Ok(Some(Received { message: json::from_slice(json)?, fds })),
         Some((&SPILLED, _)) if !fds.is_empty() => {
             let mut json = Vec::new();
             let mut file = File::from(fds.remove(0)).take(SPILLED_MAX);
             io::Seek::rewind(file.get_mut())?;
             file.read_to_end(&mut json)?;
-            Ok(Some(Received { message: serde_json::from_slice(&json)?, fds }))
+            Ok(Some(Received { message: json::from_slice(&json)?, fds }))
         }
         Some(_) => Err(bad("a message of unknown format")),
     }
@@ -421,7 +422,7 @@ pub fn connect(run_dir: &Path) -> io::Result<OwnedFd> {
 /// If the file cannot be read or is incomplete.
 pub fn read_exit(run_dir: &Path) -> io::Result<Option<Exit>> {
     match std::fs::read(run_dir.join(super::EXIT_FILE)) {
-        Ok(json) => Ok(Some(serde_json::from_slice(&json)?)),
+        Ok(json) => Ok(Some(json::from_slice(&json)?)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }

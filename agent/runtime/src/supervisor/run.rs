@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use jiff::Timestamp;
 use oci_spec::runtime::{LinuxNamespaceType, Spec};
 use rustix::event::{PollFd, PollFlags};
@@ -225,7 +226,7 @@ fn has_own_pids(spec: &Spec) -> bool {
 }
 
 fn load_spec() -> io::Result<Spec> {
-    Ok(serde_json::from_slice(&std::fs::read(SPEC_FILE)?)?)
+    Ok(json::from_slice(&std::fs::read(SPEC_FILE)?)?)
 }
 
 struct Supervisor {

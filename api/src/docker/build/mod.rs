@@ -6,7 +6,6 @@ pub mod params;
 use std::sync::Arc;
 
 use axum::{
-    Json,
     body::Body,
     extract::State as With,
     http::{HeaderMap, header},
@@ -21,6 +20,7 @@ use serde_json::{Value, json};
 
 use self::classic::Classic;
 use super::images::reader;
+use crate::json::Json;
 use crate::{
     State,
     build::{self, ReadyContext, Run, Waiting},

@@ -6,6 +6,8 @@ use axum::http::HeaderMap;
 use base64::Engine as _;
 use hoist_build::CacheLocation;
 use hoist_proto::spec::{Resources, Ulimit};
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
@@ -50,7 +52,7 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
     let tags = query.all("t").filter(|tag| !tag.is_empty()).map(str::to_owned).collect();
     Ok(BuildOrder {
         target: query.text("target").map(str::to_owned),
-        args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
+        args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).into_map(),
         labels,
         platforms: query.text("platform").map(str::to_owned).into_iter().collect(),
         no_cache: query.flag("nocache"),
@@ -105,8 +107,8 @@ struct Limit {
 /// Parses a parameter that contains JSON; a missing one, an empty one and `null` mean the default.
 fn json<T: DeserializeOwned + Default>(query: &Params, name: &str) -> Result<T, ApiError> {
     let Some(text) = query.text(name) else { return Ok(T::default()) };
-    let value: Option<T> = serde_json::from_str(text)
-        .map_err(|error| ApiError::bad_request(format!("invalid value of {name}: {error}")))?;
+    let value: Option<T> =
+        json::from_str(text).map_err(|error| ApiError::bad_request(format!("invalid value of {name}: {error}")))?;
     Ok(value.unwrap_or_default())
 }
 
@@ -115,7 +117,7 @@ fn json<T: DeserializeOwned + Default>(query: &Params, name: &str) -> Result<T, 
 fn credentials(headers: &HeaderMap) -> BTreeMap<String, String> {
     let text = headers.get("x-registry-config").and_then(|header| header.to_str().ok());
     let Some(bytes) = text.and_then(auth::bytes) else { return BTreeMap::new() };
-    let configs: Option<BTreeMap<String, serde_json::Value>> = serde_json::from_slice(&bytes).unwrap_or_default();
+    let configs: Option<BTreeMap<String, serde_json::Value>> = json::from_slice(&bytes).unwrap_or_default();
     let mut found = BTreeMap::new();
     for (registry, config) in configs.unwrap_or_default() {
         let header = base64::prelude::BASE64_URL_SAFE.encode(config.to_string());

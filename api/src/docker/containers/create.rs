@@ -1,7 +1,8 @@
 //! `POST /containers/create`.
 
-use axum::{Json, extract::State as With, http::StatusCode};
+use axum::{extract::State as With, http::StatusCode};
 
+use crate::json::Json;
 use crate::{
     State,
     body::JsonBody,

@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use axum::{
-    Json,
     body::Body,
     extract::{Path, State as With},
     http::header,
     response::{IntoResponse, Response},
 };
 use hoist_engine::{EngineError, ErrorKind, Stats};
+use hoist_toolbox::Gather;
 use tokio::sync::Semaphore;
 
+use crate::json::Json;
 use crate::{State, dto::stats as dto, error::ApiError, params::Params, translate::time, version::ApiVersion};
 
 /// The time between two measurements.
@@ -124,7 +125,7 @@ fn show(id: &str, name: &str, now: Option<&Stats>, before: Option<&Stats>, versi
             };
             (name.clone(), net)
         })
-        .collect();
+        .into_map();
     shown
 }
 

@@ -1,11 +1,9 @@
 //! `POST /containers/{id}/update`.
 
-use axum::{
-    Json,
-    extract::{Path, State as With},
-};
+use axum::extract::{Path, State as With};
 use hoist_engine::UpdateOptions;
 
+use crate::json::Json;
 use crate::{
     State,
     body::JsonBody,

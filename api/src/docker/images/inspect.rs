@@ -1,13 +1,14 @@
 //! Shows one image: all its properties, and its history.
 
 use axum::{
-    Json,
     extract::{Path, State as With},
     http::{HeaderMap, header},
 };
 use hoist_image::{ContainerConfig, Image, Platform};
+use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
+use crate::json::Json;
 use crate::{
     State,
     dto::{container::GraphDriver, image as dto},
@@ -37,7 +38,7 @@ pub fn platform(params: &Params) -> Result<Option<Platform>, ApiError> {
 pub fn platforms(params: &Params, name: &str) -> Result<Vec<Platform>, ApiError> {
     let read = |text: &str| {
         if text.starts_with('{') {
-            serde_json::from_str(text).map_err(|err| ApiError::bad_request(format!("invalid platform {text:?}: {err}")))
+            json::from_str(text).map_err(|err| ApiError::bad_request(format!("invalid platform {text:?}: {err}")))
         } else {
             text.parse::<Platform>().map_err(|err| ApiError::bad_request(err.to_string()))
         }
@@ -157,7 +158,7 @@ fn config(config: ContainerConfig, version: ApiVersion) -> Value {
         }
     }
     let own = ContainerConfig { extra: Map::new(), ..config };
-    if let Ok(Value::Object(own)) = serde_json::to_value(own) {
+    if let Ok(Value::Object(own)) = json::to_value(&own) {
         shown.extend(own);
     }
     Value::Object(shown)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::{body::Body, http::HeaderMap, response::Response};
 use hoist_image::{ListFilter, PushOptions, Pushed, Reference};
+use hoist_toolbox::Order;
 use serde_json::json;
 
 use super::{inspect::platform, publish, pull::reference};
@@ -63,7 +64,7 @@ async fn all_tags(state: &State, name: &str) -> Result<Vec<Reference>, ApiError>
     let images = state.engine.images().list(&ListFilter::default()).await?;
     let names = images.iter().flat_map(|image| &image.repo_tags).filter_map(|tag| Reference::parse(tag).ok());
     let mut found: Vec<Reference> = names.filter(|one| one.name() == repository.name()).collect();
-    found.sort_by_key(Reference::familiar);
+    found.order_by_key(Reference::familiar);
     if found.is_empty() {
         let message = format!("An image does not exist locally with the tag: {}", repository.familiar_name());
         return Err(ApiError::not_found(message));

@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{
-    Json,
     body::Body,
     extract::{Request, State as With},
     http::{Method, StatusCode},
@@ -13,8 +12,10 @@ use axum::{
 use hoist_engine::Actor;
 use hoist_network::Network;
 use hoist_proto::spec::{ClusterNetwork, NetworkSpec, OVERLAY};
+use hoist_toolbox::json;
 
 use super::show_ipam;
+use crate::json::Json;
 use crate::{
     State,
     docker::swarm,
@@ -124,7 +125,7 @@ pub async fn to_leader(With(state): With<State>, request: Request, next: Next) -
         Ok(bytes) => bytes,
         Err(error) => return ApiError::bad_request(error.to_string()).into_response(),
     };
-    let spans = serde_json::from_slice::<dto::Create>(&bytes).is_ok_and(|body| body.driver == OVERLAY);
+    let spans = json::from_slice::<dto::Create>(&bytes).is_ok_and(|body| body.driver == OVERLAY);
     let request = Request::from_parts(parts, Body::from(bytes));
     if spans { leader::to_leader(With(state), request, next).await } else { next.run(request).await }
 }

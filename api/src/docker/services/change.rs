@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use axum::{
-    Json,
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode},
 };
@@ -13,7 +12,9 @@ use hoist_proto::{
     id::{ContainerId, ServiceId},
     spec::ServiceSpec,
 };
+use hoist_toolbox::Gather;
 
+use crate::json::Json;
 use crate::{
     State,
     body::JsonBody,
@@ -119,7 +120,7 @@ async fn translate(
         .into_iter()
         .filter(|network| network.is_predefined())
         .map(|network| (network.id, network.spec.name))
-        .collect();
+        .into_map();
     let mut spec = service::service(body, Around { base, predefined: &predefined })?;
     let is_same = |base: &&ServiceSpec| {
         (&base.task.container.image, base.task.force_update) == (&spec.task.container.image, spec.task.force_update)

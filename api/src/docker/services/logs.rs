@@ -19,6 +19,7 @@ use hoist_proto::{
     id::{ServiceId, TaskId},
     spec::{ProjectEvent, Task},
 };
+use hoist_toolbox::Order;
 
 use super::elsewhere;
 use crate::{
@@ -147,7 +148,7 @@ impl Asked {
             Of::Service(id) => control.tasks_of(id),
             Of::Task(id) => control.task(id.as_str()).into_iter().map(Arc::new).collect(),
         };
-        tasks.sort_by_key(|task| task.meta.created);
+        tasks.order_by_key(|task| task.meta.created);
         tasks
     }
 

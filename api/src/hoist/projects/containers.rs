@@ -7,7 +7,6 @@ use std::{
 };
 
 use axum::{
-    Json,
     body::Body,
     extract::{Path, Request, State as With},
     http::header,
@@ -21,11 +20,14 @@ use hoist_proto::{
     label::{self, PROJECT},
     spec::Node,
 };
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
 use serde::Deserialize;
 use serde_json::json;
 use tokio_stream::StreamMap;
 use tokio_util::codec::{FramedRead, LinesCodec};
 
+use crate::json::Json;
 use crate::{
     State,
     docker::events,
@@ -148,7 +150,7 @@ pub async fn events(
         all.insert(None, Box::pin(own.filter_map(async |line| line.ok())));
         let mut heard = BTreeMap::<NodeId, i128>::new();
         loop {
-            let present: BTreeSet<&NodeId> = all.keys().flatten().collect();
+            let present: BTreeSet<&NodeId> = all.keys().flatten().into_set();
             let others = nodes(&state, &name, false).map(|(_, others)| others).unwrap_or_default();
             let new: Vec<Node> = others.into_iter().filter(|node| !present.contains(&node.id)).collect();
             for node in new {
@@ -186,7 +188,7 @@ fn moment(line: &[u8]) -> Option<i128> {
         #[serde(rename = "timeNano")]
         nanoseconds: i64,
     }
-    serde_json::from_slice::<Moment>(line).ok().map(|moment| moment.nanoseconds.into())
+    json::from_slice::<Moment>(line).ok().map(|moment| moment.nanoseconds.into())
 }
 
 /// Returns another node's events as whole lines; ends if the node cannot be reached.

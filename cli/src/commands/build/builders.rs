@@ -27,14 +27,12 @@ const LIST: List<'_> = List {
     may_cut: &[],
 };
 
-impl BuilderChoice {
-    /// Checks that `--builder` names the daemon's builder.
-    ///
-    /// # Errors
-    /// Returns an error for any other name.
-    pub fn check(&self) -> Result<(), Failure> {
-        self.name.as_deref().map_or(Ok(()), known)
-    }
+/// Checks that `--builder` names the daemon's builder.
+///
+/// # Errors
+/// Returns an error for any other name.
+pub fn check(choice: &BuilderChoice) -> Result<(), Failure> {
+    choice.name.as_deref().map_or(Ok(()), known)
 }
 
 fn known(name: &str) -> Result<(), Failure> {
@@ -60,7 +58,7 @@ pub fn ls(cx: &Context, args: BuildersArgs) -> Outcome {
 
 /// Shows details of the builder.
 pub async fn inspect(cx: &Context, args: BuilderArgs) -> Outcome {
-    args.builder.check()?;
+    check(&args.builder)?;
     args.name.as_deref().map_or(Ok(()), known)?;
     let entries: Vec<CacheEntry> = cx.client.get("/hoist/v1/build/cache").read().await?;
     let size: u64 = entries.iter().map(|entry| entry.size).sum();

@@ -8,6 +8,7 @@ use hoist_build::{
 };
 use hoist_docker::dto::build::{BuildOrder, ContextAnswer, ContextRef};
 use hoist_proto::unit;
+use hoist_toolbox::task;
 use hoist_toolbox::text_file;
 use tokio_util::io::SyncIoBridge;
 
@@ -190,7 +191,7 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut View) -> R
     let whole = fs_err::canonicalize(dir)?;
     let rules = IgnoreFile::parse(".dockerignore", ignore).map_err(|error| Failure::new(error.to_string()))?;
     let root = whole.clone();
-    let manifest: Manifest = tokio::task::spawn_blocking(move || walk(&root, &rules))
+    let manifest: Manifest = task::spawn_blocking(move || walk(&root, &rules))
         .await
         .map_err(|error| Failure::new(format!("cannot read the context: {error}")))?
         .map_err(|error| Failure::from_error(&error))?;
@@ -226,7 +227,7 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut View) -> R
     }
     let (reader, writer) = tokio::io::duplex(512 << 10);
     let missing = answer.missing.clone();
-    let work = tokio::task::spawn_blocking(move || {
+    let work = task::spawn_blocking(move || {
         let mut bridge = std::io::BufWriter::with_capacity(256 << 10, SyncIoBridge::new(writer));
         write_files(&whole, &manifest, &missing, &mut bridge, &mut |_| {})
     });

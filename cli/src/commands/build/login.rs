@@ -1,6 +1,7 @@
 //! Answers the daemon's requests for registry credentials during a build.
 
 use hoist_docker::dto::build::LoginAnswer;
+use hoist_toolbox::task;
 
 use crate::{
     Context,
@@ -16,7 +17,7 @@ pub async fn answer(cx: &Context, id: String, registry: String) -> Result<Option
         let found = Config::load(&dir).and_then(|config| config.credentials(of_host(&registry)));
         found.map_err(|failure| without_login(&registry, &failure))
     };
-    let found = tokio::task::spawn_blocking(find).await;
+    let found = task::spawn_blocking(find).await;
     let found = found.map_err(|error| Failure::new(format!("cannot look up credentials: {error}")))?;
     let (auth, warning) = match found {
         Ok(found) => (found.map(|found| found.header()), None),

@@ -1,7 +1,7 @@
 //! `hoist build`: sends the contexts, shows the progress and fetches the results.
 
 mod bake;
-mod builders;
+pub mod builders;
 mod context;
 mod destination;
 pub mod imagetools;
@@ -17,6 +17,7 @@ use std::path::PathBuf;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hoist_build::BuildResult;
+use hoist_toolbox::json;
 
 use options::Call;
 
@@ -77,7 +78,7 @@ pub async fn run(cx: &Context, args: BuildArgs) -> Outcome {
         fs_err::write(path, result.image.as_deref().unwrap_or_default())?;
     }
     if let Some(path) = metadata_file {
-        fs_err::write(path, serde_json::to_string_pretty(&result.metadata)?)?;
+        fs_err::write(path, json::to_string_pretty(&result.metadata)?)?;
     }
     if let (true, Some(image)) = (quiet, &result.image) {
         cx.printer.line(image)?;

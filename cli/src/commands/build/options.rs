@@ -9,7 +9,9 @@ use hoist_proto::{
     spec::{Resources, Ulimit},
     unit,
 };
+use hoist_toolbox::Gather;
 
+use super::builders;
 use super::{
     Job, Source,
     destination::{Wanted, destinations},
@@ -24,7 +26,7 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
     if !args.rm {
         return Err(Failure::usage("--rm=false is not supported: intermediate containers are never kept"));
     }
-    args.builder.check()?;
+    builders::check(&args.builder)?;
     if let Some(other) = args.isolation.as_deref().filter(|kind| !["", "default"].contains(kind)) {
         return Err(Failure::usage(format!("--isolation {other} is not supported: on Linux there is only default")));
     }
@@ -79,7 +81,7 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
         ulimits: args.ulimits.iter().map(|entry| ulimit(entry)).collect::<Result<_, _>>()?,
         cgroup_parent: args.cgroup_parent,
         secrets,
-        ssh: args.ssh.iter().map(|entry| agent(entry)).collect::<Result<_, _>>()?,
+        ssh: args.ssh.iter().map(|entry| agent(entry)).try_into_map()?,
         allow: args.allow,
         tags,
         source_date_epoch,
@@ -225,7 +227,7 @@ fn pairs(flag: &str, entries: &[String]) -> Result<BTreeMap<String, String>, Fai
     entries
         .iter()
         .map(|entry| if entry.contains('=') { pair(flag, entry) } else { Ok((entry.clone(), String::new())) })
-        .collect()
+        .try_into_map()
 }
 
 type Annotations = BTreeMap<String, String>;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use futures_util::TryStreamExt;
 use hoist_build::CacheLocation;
 use hoist_docker::dto::build::OutputOrder;
+use hoist_toolbox::task;
 use http_body_util::BodyExt;
 use tokio::io::AsyncWriteExt;
 use tokio_util::io::SyncIoBridge;
@@ -31,7 +32,7 @@ pub async fn fetch_all(cx: &Context, id: &str, destinations: &[Destination]) -> 
                 }
                 archive::unpack(bridge, &to, true, owners).map(drop)
             };
-            tokio::task::spawn_blocking(work)
+            task::spawn_blocking(work)
                 .await
                 .map_err(|error| Failure::new(format!("cannot unpack the output: {error}")))??;
             continue;
@@ -90,7 +91,7 @@ pub async fn fetch_caches(cx: &Context, id: &str, first: usize, paths: &[PathBuf
             }
             Ok(())
         };
-        tokio::task::spawn_blocking(work)
+        task::spawn_blocking(work)
             .await
             .map_err(|error| Failure::new(format!("cannot unpack the output: {error}")))??;
     }

@@ -4,6 +4,7 @@ use hoist_build::CacheEntry;
 use hoist_proto::unit;
 use serde::Deserialize;
 
+use super::builders;
 use crate::{
     Context, Exit, Outcome,
     args::build::{DuArgs, PruneArgs},
@@ -29,7 +30,7 @@ pub async fn remove(cx: &Context, order: &serde_json::Value) -> Result<(String, 
 
 /// Removes build cache.
 pub async fn prune(cx: &Context, args: PruneArgs) -> Outcome {
-    args.builder.check()?;
+    builders::check(&args.builder)?;
     let mut order = serde_json::json!({ "all": args.all });
     for filter in &args.filters {
         let (key, value) = filter
@@ -81,7 +82,7 @@ const LIST: List<'_> = List {
 
 /// Shows the disk usage of the build cache.
 pub async fn du(cx: &Context, args: DuArgs) -> Outcome {
-    args.builder.check()?;
+    builders::check(&args.builder)?;
     let mut entries: Vec<CacheEntry> = cx.client.get("/hoist/v1/build/cache").read().await?;
     for filter in &args.filters {
         match filter.split_once('=') {

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use hoist_compose::model::{MountKind, Project};
+use hoist_toolbox::Order;
 
 use crate::Context;
 
@@ -16,7 +17,7 @@ impl Missing {
         let binds = mounts.filter(|mount| mount.kind == MountKind::Bind && mount.create_host_path());
         let mut paths: Vec<PathBuf> = binds.filter_map(|mount| mount.source.as_ref().map(PathBuf::from)).collect();
         paths.retain(|path| !path.exists());
-        paths.sort();
+        paths.order();
         paths.dedup();
         Self(paths)
     }

@@ -10,13 +10,14 @@ use hoist_proto::{
     spec::{Resources, Ulimit},
     unit,
 };
+use hoist_toolbox::Gather;
 use indexmap::IndexSet;
 
 use super::{
-    args::{BuildArgs, ProjectArgs},
-    args_up::{MakeArgs, PullChoice},
+    args::{BuildArgs, MakeArgs, ProjectArgs, PullChoice},
     project,
 };
+use crate::commands::build::builders;
 use crate::{
     Context, Exit, Outcome,
     args::build::Progress,
@@ -43,7 +44,7 @@ pub struct Choice {
 
 /// `hoist compose build`.
 pub async fn run(context: &Context, args: &ProjectArgs, flags: &BuildArgs) -> Outcome {
-    flags.builder.check()?;
+    builders::check(&flags.builder)?;
     let project = project::load_for(context, args, &flags.services)?;
     let dependents = if flags.with_dependencies { Dependents::WithDependencies } else { Dependents::Alone };
     let chosen =
@@ -211,7 +212,7 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         .args
         .iter()
         .filter_map(|(name, value)| Some((name.clone(), value.clone().or_else(|| lookup(name))?)))
-        .collect();
+        .into_map();
     for entry in &choice.args {
         match entry.split_once('=') {
             Some((name, value)) => drop(args.insert(name.to_owned(), value.to_owned())),
@@ -236,7 +237,7 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         ssh.insert(id, path);
     }
     let mut labels: BTreeMap<String, String> =
-        build.labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
+        build.labels.iter().map(|(name, value)| (name.clone(), value.clone())).into_map();
     labels.insert(label::PROJECT.to_owned(), project.name.clone());
     labels.insert(label::SERVICE.to_owned(), service.name.clone());
     let mut tags = vec![project.image_of(service)];

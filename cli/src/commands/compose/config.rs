@@ -6,6 +6,8 @@ use hoist_compose::{
     Faults, LoadOptions, load_model,
     model::{Dependents, Project},
 };
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 
 use super::{
     args::{ConfigArgs, ConfigFormat, ProjectArgs},
@@ -89,7 +91,7 @@ fn unfinished(context: &Context, options: &LoadOptions, config: &ConfigArgs) -> 
                 .filter_map(|(_, service)| service.get("profiles")?.as_array())
                 .flatten()
                 .filter_map(|name| name.as_str())
-                .collect();
+                .into_set();
             names.iter().map(|name| format!("{name}\n")).collect()
         }
         ConfigArgs { hash: Some(_), .. } => {
@@ -106,7 +108,7 @@ async fn part(context: &Context, config: &ConfigArgs, project: &Project) -> Resu
     Ok(if config.services {
         lines(project.services.keys().cloned().collect())
     } else if config.images {
-        let images: BTreeSet<String> = project.services.values().map(|service| project.image_of(service)).collect();
+        let images: BTreeSet<String> = project.services.values().map(|service| project.image_of(service)).into_set();
         lines(images.into_iter().collect())
     } else if config.networks {
         lines(project.networks.keys().cloned().collect())
@@ -116,12 +118,12 @@ async fn part(context: &Context, config: &ConfigArgs, project: &Project) -> Resu
         lines(project.models.keys().cloned().collect())
     } else if config.profiles {
         let services = project.services.values().chain(project.disabled_services.values());
-        let profiles: BTreeSet<&String> = services.flat_map(|service| &service.profiles).collect();
+        let profiles: BTreeSet<&String> = services.flat_map(|service| &service.profiles).into_set();
         lines(profiles.into_iter().cloned().collect())
     } else if config.environment {
         let mut variables: Vec<String> =
             project.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        variables.sort();
+        variables.order();
         lines(variables)
     } else if let Some(which) = &config.hash {
         Some(hashes(project, which)?)

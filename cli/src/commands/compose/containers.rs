@@ -1,6 +1,7 @@
 //! Finds the containers of a project by Compose's labels.
 
 use hoist_docker::dto::container::OfProject;
+use hoist_toolbox::Order;
 
 use crate::{Context, client::path_segment, failure::Failure};
 
@@ -35,7 +36,7 @@ pub async fn list(
         (services.is_empty() || services.iter().any(|service| service == container.service()))
             && (which == Which::WithOneOff || !container.is_one_off())
     });
-    found.sort_by(|a, b| (a.service(), a.number(), a.name()).cmp(&(b.service(), b.number(), b.name())));
+    found.order_by(|a, b| (a.service(), a.number(), a.name()).cmp(&(b.service(), b.number(), b.name())));
     Ok(found)
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use hoist_docker::dto::system::Event;
+use hoist_toolbox::Gather;
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -79,7 +80,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &EventsArgs) -> O
                 action: &event.action,
                 id: &event.actor.id,
                 service: event.service(),
-                attributes: attributes.collect(),
+                attributes: attributes.into_map(),
             };
             context.printer.line(serde_json::to_string(&line)?)?;
         } else {

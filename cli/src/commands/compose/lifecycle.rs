@@ -11,8 +11,7 @@ use hoist_proto::spec::{DownOptions, ImageRemoval, RmOptions, StartOptions, Stop
 use serde::Serialize;
 
 use super::{
-    args::{KillArgs, ProjectArgs, RestartArgs, RmArgs, ServicesArgs, StartArgs, StopArgs},
-    args_up::{DownArgs, RmiChoice},
+    args::{DownArgs, KillArgs, ProjectArgs, RestartArgs, RmArgs, RmiChoice, ServicesArgs, StartArgs, StopArgs},
     containers::{self, Container, Which},
     follow,
     project::{self, Known, Orphans},

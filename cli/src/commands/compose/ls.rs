@@ -1,6 +1,7 @@
 //! `hoist compose ls` and `version`.
 
 use hoist_proto::spec::ProjectSummary;
+use hoist_toolbox::Order;
 use serde_json::{Value, json};
 
 use super::{
@@ -12,7 +13,7 @@ use crate::{Context, Exit, Outcome, failure::Failure};
 /// `hoist compose ls`.
 pub async fn ls(context: &Context, flags: &LsArgs) -> Outcome {
     let mut projects: Vec<ProjectSummary> = context.client.get("/hoist/v1/projects").read().await?;
-    projects.sort_by(|a, b| a.name.cmp(&b.name));
+    projects.order_by(|a, b| a.name.cmp(&b.name));
     let running = |project: &ProjectSummary| project.states.keys().any(|state| state != "exited" && state != "created");
     projects.retain(|project| flags.all || running(project));
     for filter in &flags.filters {

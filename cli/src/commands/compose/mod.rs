@@ -4,10 +4,6 @@
 //! for single containers go to the engine; the containers are found by Compose's labels ([`containers`]).
 
 mod api_socket;
-pub mod args;
-mod args_container;
-mod args_project;
-mod args_up;
 mod as_me;
 mod attached;
 mod bind_sources;
@@ -34,12 +30,7 @@ mod run;
 mod up;
 mod watch;
 
-use clap::Args;
-
-use self::{
-    args::{ComposeCommand, VersionArgs},
-    args_up::{DownArgs, UpArgs, WatchArgs},
-};
+use self::args::{Ansi, ComposeCommand, DownCommand, UpCommand, VersionArgs, WatchCommand};
 use crate::{Context, Outcome, failure::Failure};
 
 pub use self::log_view::Lines;
@@ -48,53 +39,38 @@ pub use self::{
     project::load_project as load,
     up::{apply, request},
 };
+pub use crate::args::compose as args;
 
-/// Run a compose file: create and start its services
-#[derive(Debug, Args)]
-pub struct UpCommand {
-    #[command(flatten)]
-    project: ProjectArgs,
-    #[command(flatten)]
-    up: UpArgs,
-}
-
-/// Stop and remove the containers and networks that `up` created
-#[derive(Debug, Args)]
-pub struct DownCommand {
-    #[command(flatten)]
-    project: ProjectArgs,
-    #[command(flatten)]
-    down: DownArgs,
-}
-
-/// Rebuild and update services when their source files change
-#[derive(Debug, Args)]
-pub struct WatchCommand {
-    #[command(flatten)]
-    project: ProjectArgs,
-    #[command(flatten)]
-    watch: WatchArgs,
+/// Returns the context with the requested use of colours.
+fn with_colours(context: &Context, project: &ProjectArgs) -> Context {
+    let mut context = context.clone();
+    match project.ansi {
+        None | Some(Ansi::Auto) => {}
+        Some(Ansi::Always) => context.printer = context.printer.with_ansi(true),
+        Some(Ansi::Never) => context.printer = context.printer.with_ansi(false),
+    }
+    context
 }
 
 /// `hoist up`
 pub async fn up(context: &Context, command: UpCommand) -> Outcome {
-    up::run(&command.project.context(context), &command.project, &command.up).await
+    up::run(&with_colours(context, &command.project), &command.project, &command.up).await
 }
 
 /// `hoist down`
 pub async fn down(context: &Context, command: DownCommand) -> Outcome {
-    lifecycle::down(&command.project.context(context), &command.project, &command.down).await
+    lifecycle::down(&with_colours(context, &command.project), &command.project, &command.down).await
 }
 
 /// `hoist watch`
 pub async fn watch(context: &Context, command: WatchCommand) -> Outcome {
-    watch::run(&command.project.context(context), &command.project, &command.watch).await
+    watch::run(&with_colours(context, &command.project), &command.project, &command.watch).await
 }
 
 /// `hoist compose …`
 pub async fn run(context: &Context, args: ComposeArgs) -> Outcome {
     let project = &args.project;
-    let context = &project.context(context);
+    let context = &with_colours(context, project);
     let Some(command) = &args.command else {
         return match args.version {
             true => ls::version(context, &VersionArgs::default()),

@@ -1,8 +1,7 @@
 //! Commands for one container of a service. They find the container and run the engine's command for it.
 
 use super::{
-    args::{ProjectArgs, StatsArgs},
-    args_container::{AttachArgs, CommitArgs, CpArgs, ExecArgs, ExportArgs},
+    args::{AttachArgs, CommitArgs, CpArgs, ExecArgs, ExportArgs, ProjectArgs, StatsArgs},
     containers::{self, Which},
     project,
 };

@@ -6,6 +6,7 @@ use std::{
 };
 
 use hoist_compose::{ConfigFile, Faults, LoadOptions, load, model::Project};
+use hoist_toolbox::Gather;
 use hoist_toolbox::suggest;
 
 use super::{args::ProjectArgs, as_me, containers, remote, up};
@@ -67,7 +68,7 @@ pub fn options(context: &Context, args: &ProjectArgs) -> Result<LoadOptions, Fai
     let files = args.files.iter().map(|path| config_file(context, args, path)).collect::<Result<_, _>>()?;
     // Variables that are not text cannot be named in a file, so interpolation does not need them.
     let env =
-        env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?))).collect();
+        env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?))).into_map();
     Ok(LoadOptions {
         files,
         project_directory: args.project_directory.clone(),

@@ -6,6 +6,8 @@
 use std::{collections::BTreeSet, path::PathBuf, process::Stdio};
 
 use hoist_compose::model::{Dependents, Project, Provider, Service};
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::{
@@ -153,7 +155,7 @@ fn order(project: &Project) -> Result<Vec<String>, Failure> {
 /// Removes the services that have a provider.
 fn without(mut project: Project) -> Project {
     let gone: BTreeSet<String> =
-        project.services.values().filter(|service| service.provider.is_some()).map(|one| one.name.clone()).collect();
+        project.services.values().filter(|service| service.provider.is_some()).map(|one| one.name.clone()).into_set();
     project.services.retain(|name, _| !gone.contains(name));
     for service in project.services.values_mut().chain(project.disabled_services.values_mut()) {
         service.depends_on.retain(|name, _| !gone.contains(name));
@@ -191,8 +193,8 @@ async fn call(
     let mut lines = BufReader::new(stdout.expect("it was piped above")).lines();
     let (mut variables, mut problem) = (Vec::new(), None);
     while let Some(line) = lines.next_line().await? {
-        let said: Line = serde_json::from_str(&line)
-            .map_err(|_| fail(format!("it printed {line:?}, which is not a message in JSON")))?;
+        let said: Line =
+            json::from_str(&line).map_err(|_| fail(format!("it printed {line:?}, which is not a message in JSON")))?;
         let variable = || {
             let pair = said.message.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
             pair.ok_or_else(|| fail(format!("it sets the variable {:?}: expected NAME=VALUE", said.message)))
@@ -247,8 +249,8 @@ fn find(context: &Context, kind: &str) -> Option<PathBuf> {
 /// Asks the program for its parameters of a verb. Programs need not know the question.
 async fn parameters(program: &PathBuf, verb: Verb) -> Option<Parameters> {
     let asked = Command::new(program).args(["compose", "metadata"]).stdin(Stdio::null()).output().await.ok()?;
-    let mut described: Value = serde_json::from_slice(&asked.stdout).ok().filter(|_| asked.status.success())?;
-    serde_json::from_value(described.get_mut(verb.name())?.take()).ok()
+    let mut described: Value = json::from_slice(&asked.stdout).ok().filter(|_| asked.status.success())?;
+    json::from_value(&described.get_mut(verb.name())?.take()).ok()
 }
 
 /// Returns the flags for the service's options: those that the program has for this verb, or all if it does not say.

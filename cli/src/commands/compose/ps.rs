@@ -8,11 +8,13 @@ use hoist_docker::dto::{
     volume::VolumeList,
 };
 use hoist_proto::label::PROJECT;
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 use serde_json::{Value, json};
 
 use super::{
-    args::{ContainerStatus, ImagesArgs, PortArgs, ProjectArgs, PsArgs, ServicesArgs, VolumesArgs, WaitArgs},
-    args_up::DownArgs,
+    args::{ContainerStatus, DownArgs, ImagesArgs, PortArgs, ProjectArgs, PsArgs, ServicesArgs, VolumesArgs, WaitArgs},
     containers::{self, Container, Which},
     lifecycle, project, rows,
 };
@@ -47,7 +49,7 @@ pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> Outcome {
         found.retain(|container| project.services.contains_key(container.service()));
     }
     if ps.services_only {
-        let names: BTreeSet<&str> = found.iter().map(Container::service).collect();
+        let names: BTreeSet<&str> = found.iter().map(Container::service).into_set();
         for name in names {
             context.printer.line(name)?;
         }
@@ -141,7 +143,7 @@ fn ports(ports: &[PortSummary]) -> String {
             None => format!("{}/{}", port.private, port.protocol),
         })
         .collect();
-    texts.sort();
+    texts.order();
     texts.dedup();
     texts.join(", ")
 }
@@ -260,7 +262,7 @@ pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs)
             .into_iter()
             .flat_map(|container| container.mounts)
             .map(|mount| mount.name)
-            .collect();
+            .into_set();
         volumes.retain(|volume| used.contains(&volume.name));
     }
     if flags.quiet {
@@ -269,7 +271,7 @@ pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs)
         }
         return Ok(Exit::OK);
     }
-    let volumes = volumes.iter().map(serde_json::to_value).collect::<Result<Vec<Value>, _>>()?;
+    let volumes = volumes.iter().map(json::to_value).collect::<Result<Vec<Value>, _>>()?;
     rows::print(context, &flags.format, &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")], &volumes)
 }
 

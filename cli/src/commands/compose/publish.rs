@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use clap::{Args, ValueEnum};
 use hoist_compose::{LoadOptions, load_model, model::Project};
 use hoist_image::{Descriptor, Digest, Error, Reference, media_type};
 use serde_json::{Value, json};
@@ -13,6 +12,7 @@ use super::{
     config, project, pull,
     remote::{self, failed},
 };
+use crate::args::compose::{OciVersion, PublishArgs};
 use crate::{
     Context, Exit, Outcome,
     commands::{
@@ -27,43 +27,6 @@ use crate::{
 const EMPTY: &str = "application/vnd.oci.empty.v1+json";
 /// Parts of the names of variables whose values are probably secret.
 const SECRET: [&str; 7] = ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "CREDENTIAL", "API_KEY", "PRIVATE_KEY"];
-
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hoist compose publish registry.example/shop:1\n  hoist compose -f oci://registry.example/shop:1 up"
-)]
-pub struct PublishArgs {
-    /// Name of the project in the registry.
-    #[arg(value_name = "REPOSITORY[:TAG]")]
-    pub name: String,
-    /// Also copy the services' images to the repository.
-    #[arg(long)]
-    pub app: bool,
-    /// Allow a registry with plain HTTP or an untrusted certificate.
-    #[arg(long)]
-    pub insecure_registry: bool,
-    /// OCI version of the artifact [default: 1.1, or 1.0 if the registry rejects that].
-    #[arg(long, value_enum, value_name = "VERSION")]
-    pub oci_version: Option<OciVersion>,
-    /// Pin image names to digests.
-    #[arg(long)]
-    pub resolve_image_digests: bool,
-    /// Include environment files and the values of variables.
-    #[arg(long)]
-    pub with_env: bool,
-    /// Do not ask for confirmation.
-    #[arg(short, long)]
-    pub yes: bool,
-}
-
-/// A version of OCI's image format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum OciVersion {
-    #[value(name = "1.0")]
-    V1_0,
-    #[value(name = "1.1")]
-    V1_1,
-}
 
 /// A file of the artifact.
 struct File {

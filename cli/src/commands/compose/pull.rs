@@ -4,6 +4,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use hoist_compose::model::{Dependents, Project};
 use hoist_docker::dto::image::Progress;
+use hoist_toolbox::Gather;
+use hoist_toolbox::task;
 use tokio::sync::Semaphore;
 
 use super::{
@@ -61,7 +63,7 @@ pub async fn push(context: &Context, args: &ProjectArgs, push: &PushArgs) -> Out
         .values()
         .filter(|service| service.build.is_some())
         .map(|service| project.image_of(service))
-        .collect();
+        .into_set();
     if args.dry_run {
         for image in images {
             context.printer.line(format!("push image {image}"))?;
@@ -108,7 +110,7 @@ async fn transfer(
         let (context_client, to) = (context.client.clone(), to.clone());
         let credentials = credentials::header_for(context, &image)?;
         let room = room.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let _turn = room.acquire().await;
             let request = match way {
                 Way::Pull => {

@@ -4,6 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use hoist_image::{AnyManifest, Descriptor, Options, Reference, Remote};
 use hoist_toolbox::hex;
+use hoist_toolbox::json;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
@@ -56,7 +57,7 @@ pub fn fetch(context: &Context, args: &ProjectArgs, text: &str) -> Result<PathBu
     let work = async {
         let remote = Remote::new(options);
         let found = remote.manifest(&reference, auth.clone()).await.map_err(|error| failed(&error))?;
-        let kind: Kind = serde_json::from_slice(&found.bytes)?;
+        let kind: Kind = json::from_slice(&found.bytes)?;
         let AnyManifest::Image(manifest) = &found.content else { return Err(no_project(&reference)) };
         if kind.artifact_type != PROJECT && manifest.config.media_type != PROJECT_1_0 {
             return Err(no_project(&reference));

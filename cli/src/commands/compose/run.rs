@@ -11,7 +11,9 @@ use hoist_proto::{
 use serde_json::json;
 
 use super::{
-    api_socket, args::ProjectArgs, args_container::RunArgs, args_up::MakeArgs, build, lifecycle, project, providers, up,
+    api_socket,
+    args::{MakeArgs, ProjectArgs, RunArgs},
+    build, lifecycle, project, providers, up,
 };
 use crate::{
     Context, Exit, Outcome,
@@ -66,7 +68,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Outc
     let body = json!({
         "pull": pull,
         "auth": auth,
-        "spec": container,
+        "spec": hoist_toolbox::json::to_value(&container)?,
         "attach": { "stdin": stdin && !flags.detach, "stdout": !flags.detach, "stderr": !flags.detach },
         "detach": flags.detach,
         "console_size": terminal::size().filter(|_| tty),

@@ -5,11 +5,12 @@ use std::{collections::BTreeMap, time::Duration};
 use hoist_compose::model::{Dependents, Project};
 use hoist_manager::control::{own_paths, read_files};
 use hoist_proto::spec::{Plan, ServiceReady, UpOptions, UpRequest};
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
 
 use super::{
     api_socket,
-    args::ProjectArgs,
-    args_up::{CreateArgs, MakeArgs, ScaleArgs, UpArgs},
+    args::{CreateArgs, MakeArgs, ProjectArgs, ScaleArgs, UpArgs},
     attached::{self, Attached},
     bind_sources::Missing,
     build, events, follow,
@@ -125,7 +126,7 @@ pub async fn scale(context: &Context, args: &ProjectArgs, scale: &ScaleArgs) -> 
         services,
         no_deps: scale.no_deps,
         no_recreate: true,
-        scale: scale.scale.iter().cloned().collect(),
+        scale: scale.scale.iter().cloned().into_map(),
         ..UpOptions::default()
     };
     if args.dry_run {
@@ -180,7 +181,7 @@ pub async fn request(context: &Context, project: &Project, options: UpOptions) -
     api_socket::apply(context, &mut project)?;
     let project = &project;
     Ok(UpRequest {
-        project: serde_json::to_value(project)?,
+        project: json::to_value(&project)?,
         options,
         credentials: credentials_of(context, project)?,
         files: read_files(project).await,
@@ -222,7 +223,7 @@ async fn plan(context: &Context, args: &ProjectArgs, project: &Project, options:
 }
 
 fn make_options(args: &ProjectArgs, make: &MakeArgs, project: &Project) -> Result<UpOptions, Failure> {
-    let scale: BTreeMap<String, u32> = make.scale.iter().cloned().collect();
+    let scale: BTreeMap<String, u32> = make.scale.iter().cloned().into_map();
     check_names(project, &scale.keys().cloned().collect::<Vec<_>>())?;
     Ok(UpOptions {
         force_recreate: make.force_recreate,

@@ -15,10 +15,11 @@ use hoist_build::{
 };
 use hoist_compose::model::{Hook, Project, Service, Watch, WatchAction};
 use hoist_proto::spec::UpOptions;
+use hoist_toolbox::Gather;
+use hoist_toolbox::task;
 
 use super::{
-    args::ProjectArgs,
-    args_up::{MakeArgs, WatchArgs},
+    args::{MakeArgs, ProjectArgs, WatchArgs},
     build,
     containers::{self, Container, Which},
     project, up,
@@ -181,7 +182,7 @@ fn look(root: &Path, filter: &Filter) -> Result<Seen, Failure> {
         let wanted = in_build && (include.is_empty() || include.is_ignored(&entry.path));
         wanted.then_some((entry.path, (kind, entry.modified, entry.mode)))
     });
-    Ok(files.collect())
+    Ok(files.into_map())
 }
 
 /// Returns the paths that are new or changed, and those that were removed.
@@ -202,7 +203,7 @@ async fn follow(
     loop {
         for rule in rules.iter_mut() {
             let (root, filter) = (rule.root.clone(), rule.filter.clone());
-            let looked = tokio::task::spawn_blocking(move || look(&root, &filter)).await;
+            let looked = task::spawn_blocking(move || look(&root, &filter)).await;
             // The scan fails if a file is removed meanwhile; try again next time.
             let Ok(Ok(now)) = looked else { continue };
             let (changed, gone) = changes(&rule.seen, &now);

@@ -11,8 +11,9 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use fs_err::os::unix::fs::OpenOptionsExt;
+use hoist_toolbox::Order;
 use rustix::fs::{CWD, FileType, Mode};
-use tokio::{sync::mpsc, task::JoinHandle};
+use tokio::sync::mpsc;
 
 use super::cp::ends_as_directory;
 use crate::failure::Failure;
@@ -80,10 +81,10 @@ pub struct Sent {
 }
 
 /// Packs files on another thread. Returns a reader for the archive, and a handle for the result.
-pub fn pack(packed: Packed) -> (tokio::io::DuplexStream, JoinHandle<io::Result<Sent>>) {
+pub fn pack(packed: Packed) -> (tokio::io::DuplexStream, hoist_toolbox::task::Blocking<io::Result<Sent>>) {
     let (reader, writer) = tokio::io::duplex(256 << 10);
     let bridge = tokio_util::io::SyncIoBridge::new(writer);
-    let handle = tokio::task::spawn_blocking(move || {
+    let handle = hoist_toolbox::task::spawn_blocking(move || {
         let mut builder = tar::Builder::new(Counted { inner: bridge, bytes: 0 });
         builder.follow_symlinks(false);
         let whole = if packed.follow { fs_err::canonicalize(&packed.source)? } else { packed.source.clone() };
@@ -144,7 +145,7 @@ fn append<W: Write>(builder: &mut tar::Builder<W>, from: &Path, to: &Path, ids: 
         builder.append_data(&mut header, &name, io::empty())?;
         if kind.is_dir() {
             let mut entries = fs_err::read_dir(&path)?.collect::<io::Result<Vec<_>>>()?;
-            entries.sort_by_key(|entry| std::cmp::Reverse(entry.file_name()));
+            entries.order_by_key(|entry| std::cmp::Reverse(entry.file_name()));
             left.extend(entries.into_iter().map(|entry| (entry.path(), name.join(entry.file_name()))));
         }
     }

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use hoist_docker::dto::container::PathStat;
+use hoist_toolbox::json;
+use hoist_toolbox::task;
 use http_body_util::BodyExt;
 use tokio::sync::mpsc;
 
@@ -97,7 +99,7 @@ async fn out_of(cx: &Context, args: &CpArgs, name: &str, from: &str, to: End) ->
     let contents = from.ends_with("/.") || from == ".";
     let (sender, receiver) = mpsc::channel::<Result<Bytes, std::io::Error>>(8);
     let owners = args.archive;
-    let unpacking = tokio::task::spawn_blocking({
+    let unpacking = task::spawn_blocking({
         let to = to.clone();
         move || archive::unpack(archive::ChannelReader::new(receiver), &to, contents, owners)
     });
@@ -180,7 +182,7 @@ async fn stat(cx: &Context, name: &str, at: &str) -> Result<(Option<PathStat>, S
         .headers()
         .get("x-docker-container-path-stat")
         .and_then(|value| STANDARD.decode(value.as_bytes()).ok())
-        .and_then(|json| serde_json::from_slice(&json).ok());
+        .and_then(|json| json::from_slice(&json).ok());
     Ok((stat, name.to_owned()))
 }
 

@@ -1,6 +1,7 @@
 //! `hoist run`: creates, starts, attaches and waits on a single connection.
 
 use hoist_docker::dto::image::Progress;
+use hoist_toolbox::json;
 use serde_json::{Value, json};
 
 use crate::{
@@ -42,7 +43,7 @@ pub async fn run(cx: &Context, args: RunArgs) -> Outcome {
         "platform": flags.lifecycle.platform,
         "pull": flags.lifecycle.pull.as_str(),
         "auth": auth(cx, flags, &config.image).await?,
-        "create": config,
+        "create": hoist_toolbox::json::to_value(&config)?,
         "attach": { "stdin": stdin, "stdout": config.attach_stdout, "stderr": config.attach_stderr },
         "detach": args.detach,
         "console_size": size,
@@ -139,7 +140,7 @@ impl Events for RunEvents<'_> {
             "pull" => {
                 let transfer =
                     self.transfer.get_or_insert_with(|| Transfer::new(self.cx.printer, self.progress, "Pulling"));
-                transfer.message(serde_json::from_value::<Progress>(event).unwrap_or_default())?;
+                transfer.message(json::from_value::<Progress>(&event).unwrap_or_default())?;
             }
             "created" => {
                 if let Some(mut transfer) = self.transfer.take() {

@@ -1,5 +1,6 @@
 //! Lists and inspects contexts.
 
+use hoist_toolbox::json;
 use serde_json::{Value, json};
 
 use crate::{
@@ -69,7 +70,7 @@ pub fn inspect(args: InspectArgs, choice: &Choice, store: &Store, printer: Print
         let meta = store.get(&name)?;
         let tls = store.tls(&name);
         let material = if tls.is_some() { json!({"docker": ["ca.pem", "cert.pem", "key.pem"]}) } else { json!({}) };
-        let mut object = serde_json::to_value(&meta)?;
+        let mut object = json::to_value(&meta)?;
         object["TLSMaterial"] = material;
         object["Storage"] = store.places(&name);
         objects.push(object);

@@ -1,6 +1,7 @@
 //! `hoist device cdi …`
 
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use serde_json::Value;
 
 use super::{list, names, text};
@@ -25,7 +26,7 @@ pub async fn generate(cx: &Context, args: GenerateArgs) -> Outcome {
         )));
     }
     let text = match args.format.or(by_ending).unwrap_or(Form::Yaml) {
-        Form::Json => serde_json::to_string_pretty(&spec)? + "\n",
+        Form::Json => json::to_string_pretty(&spec)? + "\n",
         Form::Yaml => serde_yaml::to_string(&spec).map_err(|error| Failure::from_error(&error))?,
     };
     let Some(path) = args.output else {

@@ -2,6 +2,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hoist_docker::dto::file::File;
+use hoist_toolbox::json;
 
 use super::{Kind, hint};
 use crate::{
@@ -27,7 +28,7 @@ pub async fn run(cx: &Context, kind: Kind, args: InspectArgs) -> Outcome {
         return inspected(cx, args.format.as_deref(), kind.of_api(), found, &failures);
     }
     for value in found {
-        cx.printer.text(pretty(&serde_json::from_value(value)?))?;
+        cx.printer.text(pretty(&json::from_value(&value)?))?;
     }
     for failure in &failures {
         cx.printer.failure(failure);

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use hoist_toolbox::task::{self, InSet};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -66,13 +67,13 @@ pub fn serve(
         let here = listener.local_addr()?;
         cx.printer.say(format!("forwarding http://{here} to port {port} of the job"));
         let (client, container) = (cx.client.clone(), container.to_owned());
-        running.push(AbortOnDropHandle::new(tokio::spawn(async move {
+        running.push(AbortOnDropHandle::new(task::spawn(async move {
             let mut talks = tokio::task::JoinSet::new();
             loop {
                 tokio::select! {
                     Ok((stream, _)) = listener.accept() => {
                         let (client, container) = (client.clone(), container.clone());
-                        talks.spawn(async move { talk(&client, stream, &container, port).await });
+                        talks.start(async move { talk(&client, stream, &container, port).await });
                     }
                     Some(_) = talks.join_next() => {}
                     else => return,

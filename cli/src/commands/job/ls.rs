@@ -5,6 +5,7 @@ use hoist_proto::{
     spec::{Job, JobState},
     unit,
 };
+use hoist_toolbox::json;
 
 use crate::{
     Context, Exit, Outcome,
@@ -105,7 +106,7 @@ pub async fn these(cx: &Context, which: &WhichJobs) -> Result<Vec<Job>, Failure>
 }
 
 fn state(text: &str) -> Result<JobState, Failure> {
-    serde_json::from_value(text.replace([' ', '-'], "_").into()).map_err(|_| {
+    json::from_value(&text.replace([' ', '-'], "_").into()).map_err(|_| {
         Failure::usage(format!(
             "invalid --state {text:?}: expected pending, running, completed, failed, cancelled or timed_out"
         ))

@@ -5,6 +5,7 @@ use hoist_proto::{
     spec::{Job, JobState, QueueSpec},
     unit,
 };
+use hoist_toolbox::Order;
 
 use super::ls::{HEADINGS, folded, row, wants, whole_seconds};
 use crate::{
@@ -55,7 +56,7 @@ async fn list(cx: &Context, format: Option<&str>) -> Outcome {
     let now = Timestamp::now();
     let mut waiting: Vec<&Job> = jobs.iter().filter(|job| job.status.state == JobState::Pending).collect();
     // Sorted by the expected start, as far as it is known.
-    waiting.sort_by_key(|job| {
+    waiting.order_by_key(|job| {
         let expected = job.status.expected;
         (expected.is_none(), expected, std::cmp::Reverse(job.spec.priority), job.meta.created, job.number)
     });

@@ -10,6 +10,8 @@ use hoist_proto::{
     },
     unit,
 };
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 
 use super::{batch::Batch, depend, sbatch, service, when::moment};
 use crate::{
@@ -94,7 +96,7 @@ fn take_resources(resources: &mut Resources) -> Result<JobResources, Failure> {
 fn job_spec(flags: &SubmitFlags, container: ContainerSpec, each: JobResources) -> Result<JobSpec, Failure> {
     let job = &flags.job;
     let layout = job.layout.as_ref().map_or(Ok(JobLayout::default()), |layout| {
-        serde_json::from_value(layout.clone().into()).map_err(|_| {
+        json::from_value(&layout.clone().into()).map_err(|_| {
             Failure::usage(format!("invalid --layout {layout:?}: expected packed, one-node or whole-nodes"))
         })
     })?;
@@ -196,7 +198,7 @@ fn array(text: &str) -> Result<ArrayRequest, Failure> {
         )));
     }
     let mut indices: Vec<u32> = ranges.into_iter().flatten().collect();
-    indices.sort_unstable();
+    indices.order();
     indices.dedup();
     Ok(ArrayRequest { indices, at_once })
 }

@@ -6,6 +6,7 @@ use clap::{Parser, error::ContextKind};
 use hoist_compose::model::Project;
 use hoist_manager::control::one_off;
 use hoist_proto::spec::{ContainerSpec, RestartPolicy};
+use hoist_toolbox::json;
 use serde_json::Value;
 
 use super::request::given;
@@ -108,10 +109,10 @@ pub fn over(mut container: ContainerSpec, typed: &SubmitFlags) -> Result<Contain
     let typed = given(&SubmitFlags { words: image, ..typed.clone() })?;
     container.mounts.retain(|mount| typed.mounts.iter().all(|new| new.target != mount.target));
     container.ulimits.retain(|limit| typed.ulimits.iter().all(|new| new.name != limit.name));
-    let json = |spec: &ContainerSpec| serde_json::to_value(spec).map_err(|error| Failure::from_error(&error));
+    let json = |spec: &ContainerSpec| json::to_value(&spec).map_err(|error| Failure::from_error(&error));
     let mut merged = json(&container)?;
     lay_over(&mut merged, &json(&plain)?, json(&typed)?);
-    serde_json::from_value(merged).map_err(|error| Failure::from_error(&error))
+    json::from_value(&merged).map_err(|error| Failure::from_error(&error))
 }
 
 /// Applies the values in `typed` that differ from the defaults in `plain`.

@@ -5,6 +5,7 @@ use hoist_proto::{
     spec::{Job, JobState},
     unit,
 };
+use hoist_toolbox::json;
 
 use super::{
     called,
@@ -27,7 +28,7 @@ pub async fn run(cx: &Context, args: ShowArgs) -> Outcome {
         jobs.extend(called(cx, name).await?);
     }
     match args.format.as_deref() {
-        Some("json") => cx.printer.line(serde_json::to_string_pretty(&jobs).map_err(|e| Failure::from_error(&e))?)?,
+        Some("json") => cx.printer.line(json::to_string_pretty(&jobs).map_err(|e| Failure::from_error(&e))?)?,
         Some(format) => {
             let rows = jobs.iter().map(|job| row(job, Timestamp::now())).collect();
             LIST.print(cx.printer, Some(format), false, true, rows)?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use hoist_proto::spec::Task;
+use hoist_toolbox::task::InSet;
 use http_body_util::BodyExt;
 use tokio::{sync::mpsc, task::JoinSet};
 
@@ -45,7 +46,7 @@ pub async fn follow_all(cx: &Context, job: &str, options: &Options) -> Result<()
                     let label = label(task, &tasks);
                     labels.insert(container.clone(), label.clone());
                     let (client, options, to) = (cx.client.clone(), options.clone(), to.clone());
-                    readers.spawn(async move { read(&client, &container, label, &options, &to).await });
+                    readers.start(async move { read(&client, &container, label, &options, &to).await });
                 }
             }
             complete = tasks.iter().all(|task| task.status.container_id.is_some() || task.status.state.is_final());

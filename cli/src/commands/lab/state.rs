@@ -7,6 +7,8 @@ use std::{
 };
 
 use hoist_network::lab::Lab;
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 use hoist_toolbox::{Replace, instance::instance};
 use serde::{Deserialize, Serialize};
 
@@ -51,7 +53,7 @@ impl Place {
         let entries = fs_err::read_dir(data_root.join("lab")).into_iter().flatten().flatten();
         let labs = entries.filter(|entry| entry.path().join(FILE).exists());
         let mut names: Vec<String> = labs.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-        names.sort_unstable();
+        names.order();
         if names.is_empty() { vec![USUAL.to_owned()] } else { names }
     }
 
@@ -144,7 +146,7 @@ impl State {
             return Err(Failure::new(words).hint("create it with: hoist lab up --managers 3 --workers 4"));
         }
         let file = place.file();
-        let record: Record = serde_json::from_slice(&fs_err::read(&file)?)
+        let record: Record = json::from_slice(&fs_err::read(&file)?)
             .map_err(|err| Failure::new(format!("{} is malformed: {err}", file.display())))?;
         if record.version != VERSION {
             let words = format!(
@@ -160,7 +162,7 @@ impl State {
     /// Writes the file atomically.
     pub fn save(&self) -> Result<(), Failure> {
         let file = self.place.file();
-        Ok(Replace::PUBLIC.durable(false).write(&file, &serde_json::to_vec_pretty(&self.record)?)?)
+        Ok(Replace::PUBLIC.durable(false).write(&file, json::to_string_pretty(&self.record)?.as_bytes())?)
     }
 
     /// Returns the machines with these names, in the given order.

@@ -6,6 +6,7 @@ use std::{
 };
 
 use hoist_network::{Subnet, lab::Place as Wire};
+use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -71,7 +72,7 @@ fn plan(args: &UpArgs, subnet: Subnet) -> Result<(Vec<Node>, IpAddr), Failure> {
 /// Returns the daemons' settings from the user's file.
 fn settings(args: &UpArgs) -> Result<Map<String, Value>, Failure> {
     let Some(path) = &args.daemon_config else { return Ok(Map::new()) };
-    serde_json::from_slice(&fs_err::read(path)?)
+    json::from_slice(&fs_err::read(path)?)
         .map_err(|err| Failure::new(format!("{} is not a valid configuration file: {err}", path.display())))
 }
 
@@ -91,7 +92,7 @@ fn make(
         lab.add(&node.name, number, wire).map_err(|err| failed(&err))?;
         let mut settings = settings.clone();
         settings.insert("cgroup-parent".into(), json!(place.cgroup(&node.name)));
-        fs_err::write(place.config(&node.name), serde_json::to_vec_pretty(&settings)?)?;
+        fs_err::write(place.config(&node.name), json::to_string_pretty(&settings)?)?;
         let name = place.context(&node.name);
         if contexts.has(&name) {
             return Err(Failure::new(format!("context {name:?} already exists"))

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use hoist_network::lab::Shape;
 use hoist_proto::unit;
+use hoist_toolbox::Gather;
 
 use super::{
     failed,
@@ -15,11 +16,11 @@ use crate::{
 };
 
 pub fn cut(args: &CutArgs, mut state: State) -> Result<(), Failure> {
-    let inside: BTreeSet<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect();
+    let inside: BTreeSet<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).into_set();
     let outside: BTreeSet<String> = if args.from.is_empty() {
-        state.record.nodes.iter().map(|node| node.name.clone()).filter(|name| !inside.contains(name)).collect()
+        state.record.nodes.iter().map(|node| node.name.clone()).filter(|name| !inside.contains(name)).into_set()
     } else {
-        state.named(&args.from)?.iter().map(|node| node.name.clone()).collect()
+        state.named(&args.from)?.iter().map(|node| node.name.clone()).into_set()
     };
     if let Some(both) = inside.intersection(&outside).next() {
         return Err(Failure::usage(format!("{both} cannot be cut off from itself")));
@@ -39,9 +40,9 @@ pub fn cut(args: &CutArgs, mut state: State) -> Result<(), Failure> {
 
 pub fn heal(args: &HealArgs, mut state: State) -> Result<(), Failure> {
     let nodes: BTreeSet<String> = if args.nodes.is_empty() {
-        state.record.nodes.iter().map(|node| node.name.clone()).collect()
+        state.record.nodes.iter().map(|node| node.name.clone()).into_set()
     } else {
-        state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect()
+        state.named(&args.nodes)?.iter().map(|node| node.name.clone()).into_set()
     };
     state.record.cuts.retain(|(from, to)| !nodes.contains(from) && !nodes.contains(to));
     for node in state.record.nodes.iter_mut().filter(|node| nodes.contains(&node.name) && !node.slow.is_empty()) {

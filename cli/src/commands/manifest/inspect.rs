@@ -1,6 +1,7 @@
 //! `hoist manifest inspect`
 
 use hoist_image::AnyManifest;
+use hoist_toolbox::json;
 use serde_json::Value;
 
 use super::{
@@ -28,7 +29,7 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
     match &found.content {
         AnyManifest::Image(_) => one(cx, &Kept::new(&wanted, found)?, args.verbose),
         AnyManifest::Index(_) if !args.verbose => {
-            cx.printer.line(indented(&serde_json::from_slice::<Value>(&found.bytes)?, "   ")?)?;
+            cx.printer.line(indented(&json::from_slice::<Value>(&found.bytes)?, "   ")?)?;
             Ok(Exit::OK)
         }
         AnyManifest::Index(offered) => {
@@ -46,11 +47,8 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
 }
 
 fn one(cx: &Context, kept: &Kept, verbose: bool) -> Outcome {
-    let text = if verbose {
-        indented(kept, "\t")?
-    } else {
-        indented(&serde_json::from_slice::<Value>(&kept.bytes()?)?, "\t")?
-    };
+    let text =
+        if verbose { indented(kept, "\t")? } else { indented(&json::from_slice::<Value>(&kept.bytes()?)?, "\t")? };
     cx.printer.line(text)?;
     Ok(Exit::OK)
 }

@@ -5,7 +5,9 @@ use std::{io::ErrorKind, path::PathBuf};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hoist_image::{AnyManifest, Descriptor, Index, Manifest, Reference, RemoteManifest, media_type};
+use hoist_toolbox::Order;
 use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -33,7 +35,7 @@ pub struct Kept {
 
 impl Kept {
     pub fn new(name: &Reference, found: RemoteManifest) -> Result<Self, Failure> {
-        let value = Some(serde_json::from_slice(&found.bytes)?);
+        let value = Some(json::from_slice(&found.bytes)?);
         let (docker, oci) = match found.descriptor.media_type.as_str() {
             media_type::DOCKER_MANIFEST => (value, None),
             _ => (None, value),
@@ -93,7 +95,7 @@ impl Store {
                 paths.push(entry.path());
             }
         }
-        paths.sort();
+        paths.order();
         paths.iter().map(|path| read(path)).collect::<Result<_, _>>().map(Some)
     }
 
@@ -122,7 +124,7 @@ impl Store {
 
 fn read(path: &std::path::Path) -> Result<Kept, Failure> {
     let text = fs_err::read(path)?;
-    serde_json::from_slice(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display())))
+    json::from_slice(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display())))
 }
 
 /// Returns the name of a reference's file, which is the same as Docker's.

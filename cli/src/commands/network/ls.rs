@@ -1,6 +1,7 @@
 //! `hoist network ls`
 
 use hoist_docker::dto::network::Network;
+use hoist_toolbox::Order;
 
 use crate::{
     Context, Exit, Outcome,
@@ -31,7 +32,7 @@ const LIST: List<'_> = List {
 pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     let mut lines: Vec<Network> =
         cx.client.get("/networks").query_opt("filters", filters(&args.filters)?).answer().await?;
-    lines.sort_by(|a, b| a.name.cmp(&b.name));
+    lines.order_by(|a, b| a.name.cmp(&b.name));
     let rows = lines
         .into_iter()
         .map(|line| {

@@ -1,5 +1,6 @@
 //! `hoist node ls`
 
+use hoist_toolbox::Order;
 use serde_json::Value;
 
 use crate::{
@@ -30,7 +31,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     let mut nodes: Vec<Value> = cx.client.get("/nodes").query_opt("filters", filters(&args.filters)?).read().await?;
     let info: Value = cx.client.get("/info").read().await?;
     let swarm = &info["Swarm"];
-    nodes.sort_by(|a, b| text(&a["Description"]["Hostname"]).cmp(&text(&b["Description"]["Hostname"])));
+    nodes.order_by(|a, b| text(&a["Description"]["Hostname"]).cmp(&text(&b["Description"]["Hostname"])));
     let rows = nodes.iter().map(|node| row(node, swarm)).collect();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)

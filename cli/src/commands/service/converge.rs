@@ -6,6 +6,7 @@ use std::{
 };
 
 use hoist_docker::dto::{service as dto, task::Task};
+use hoist_toolbox::Gather;
 use serde_json::json;
 
 use super::{ls, only};
@@ -105,7 +106,7 @@ async fn look(cx: &Context, service: &dto::Service, job: bool) -> Result<Look, F
     let tasks = |filter: serde_json::Value| cx.client.get("/tasks").query("filters", filter.to_string());
     let all: Vec<Task> = tasks(json!({ "service": [service.id] })).answer().await?;
     let current: Vec<Task> = tasks(json!({ "service": [service.id], "_up-to-date": ["true"] })).answer().await?;
-    let current: BTreeSet<String> = current.into_iter().map(|task| task.id).collect();
+    let current: BTreeSet<String> = current.into_iter().map(|task| task.id).into_set();
     Ok(judge(service, &all, &current, job))
 }
 

@@ -2,6 +2,7 @@
 
 use hoist_docker::dto::task::Task;
 use hoist_proto::unit;
+use hoist_toolbox::Order;
 use serde_json::Value;
 
 use super::{get, only};
@@ -45,7 +46,7 @@ async fn find(cx: &Context, name: &str) -> Result<String, Failure> {
     let service = get(cx, service).await?;
     let mut tasks: Vec<Task> = cx.client.get("/tasks").query("filters", only("service", &service.id)).answer().await?;
     tasks.retain(|task| task.slot == slot);
-    tasks.sort_by(|a, b| a.created_at.cmp(&b.created_at));
+    tasks.order_by(|a, b| a.created_at.cmp(&b.created_at));
     let newest = tasks.pop().ok_or_else(|| Failure::new(format!("task {name} does not exist")))?;
     Ok(newest.id)
 }

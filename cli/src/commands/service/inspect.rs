@@ -1,6 +1,7 @@
 //! `hoist service inspect`
 
 use hoist_docker::dto::{network::Network, service as dto};
+use hoist_toolbox::json;
 
 use super::{hint, path, pretty};
 
@@ -29,7 +30,7 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
         return inspected(cx, args.format.as_deref(), Kind::Service, found, &failures);
     }
     for value in found {
-        let mut service: dto::Service = serde_json::from_value(value)?;
+        let mut service: dto::Service = json::from_value(&value)?;
         for network in &mut service.spec.task_template.networks {
             // If the network has been removed meanwhile, keep its ID.
             let asked = cx.client.get(format!("/networks/{}", path_segment(&network.target)));

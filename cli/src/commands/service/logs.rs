@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use hoist_docker::dto::{service as dto, task::Task};
+use hoist_toolbox::Gather;
 use http_body_util::BodyExt;
 
 use super::{hint, node_names, path};
@@ -90,7 +91,7 @@ impl Names {
         let nodes = if args.no_resolve { BTreeMap::new() } else { node_names(cx).await };
         let filter = super::only("service", &service.id);
         let tasks: Vec<Task> = cx.client.get("/tasks").query("filters", filter).answer().await.unwrap_or_default();
-        let slots = tasks.into_iter().map(|task| (task.id, task.slot)).collect();
+        let slots = tasks.into_iter().map(|task| (task.id, task.slot)).into_map();
         let service = if args.no_resolve { service.id.clone() } else { service.spec.name.clone() };
         Self { service, slots, nodes }
     }
@@ -103,7 +104,7 @@ impl Names {
             false => ("", &*text),
         };
         let (details, rest) = rest.split_once(' ').unwrap_or((rest, ""));
-        let found: BTreeMap<&str, &str> = details.split(',').filter_map(|pair| pair.split_once('=')).collect();
+        let found: BTreeMap<&str, &str> = details.split(',').filter_map(|pair| pair.split_once('=')).into_map();
         let get = |key: &str| found.get(key).copied().unwrap_or_default();
         let (task, node) = (get("com.docker.swarm.task.id"), get("com.docker.swarm.node.id"));
         let cut = |id: &str| if args.no_trunc { id.to_owned() } else { id.chars().take(12).collect() };

@@ -1,6 +1,7 @@
 //! `hoist service ls`
 
 use hoist_docker::dto::service as dto;
+use hoist_toolbox::Order;
 
 use crate::{
     Context, Exit, Outcome,
@@ -43,7 +44,7 @@ pub async fn show(cx: &Context, filters: Option<String>, format: Option<&str>, q
 pub async fn list(cx: &Context, filters: Option<String>) -> Result<Vec<dto::Service>, Failure> {
     let mut services: Vec<dto::Service> =
         cx.client.get("/services").query("status", "true").query_opt("filters", filters).answer().await?;
-    services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    services.order_by(|a, b| a.spec.name.cmp(&b.spec.name));
     Ok(services)
 }
 

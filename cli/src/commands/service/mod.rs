@@ -18,6 +18,7 @@ pub mod update;
 use std::collections::BTreeMap;
 
 use hoist_docker::dto::{file::File, service as dto};
+use hoist_toolbox::Gather;
 use hoist_toolbox::suggest;
 use serde_json::json;
 
@@ -64,7 +65,7 @@ async fn files(cx: &Context, secrets: bool, configs: bool) -> Result<spec::servi
 pub async fn node_names(cx: &Context) -> BTreeMap<String, String> {
     let nodes = cx.client.get("/nodes").read::<Vec<serde_json::Value>>().await.unwrap_or_default();
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    nodes.iter().map(|node| (text(&node["ID"]), text(&node["Description"]["Hostname"]))).collect()
+    nodes.iter().map(|node| (text(&node["ID"]), text(&node["Description"]["Hostname"]))).into_map()
 }
 
 /// Replaces a service's definition, unless it has changed since it was read.

@@ -7,6 +7,7 @@ use hoist_docker::dto::{
     service::{self as dto, FileTarget},
 };
 use hoist_proto::unit;
+use hoist_toolbox::Gather;
 use jiff::Timestamp;
 
 use super::ls;
@@ -156,7 +157,7 @@ fn container_spec(out: &mut Text, spec: &dto::ContainerSpec) {
     out.words("CapDrop", &spec.capability_drop);
     out.pairs(" SysCtls", &spec.sysctls);
     let limit = |limit: &Ulimit| (limit.name.clone(), format!("{}:{}", limit.soft, limit.hard));
-    out.pairs(" Ulimits", &spec.ulimits.iter().map(limit).collect());
+    out.pairs(" Ulimits", &spec.ulimits.iter().map(limit).into_map());
     if let Some(check) = &spec.healthcheck {
         out.words("Healthcheck", &check.test);
         let times = [

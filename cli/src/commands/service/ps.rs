@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use hoist_docker::dto::{service as dto, task::Task};
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 use jiff::Timestamp;
 use serde_json::json;
 
@@ -53,7 +55,7 @@ pub async fn run(cx: &Context, args: PsArgs) -> Outcome {
 /// Returns the filters of `--filter`.
 pub fn own_filters(list: &TaskList) -> Result<BTreeMap<String, Vec<String>>, Failure> {
     let filter = client::filters(&list.filters)?.unwrap_or_else(|| "{}".to_owned());
-    Ok(serde_json::from_str(&filter)?)
+    Ok(json::from_str(&filter)?)
 }
 
 /// Shows the tasks that match the filters; returns their number.
@@ -73,7 +75,7 @@ pub async fn show(cx: &Context, filter: &BTreeMap<String, Vec<String>>, list: &T
     // The newest task of each slot comes first. Global services have a node in place of a slot.
     let node = |task: &Task| if task.slot == 0 { task.node_id.clone() } else { String::new() };
     let key = |task: &Task| (service_name(&task.service_id), task.slot, node(task));
-    tasks.sort_by(|a, b| key(a).cmp(&key(b)).then_with(|| b.created_at.cmp(&a.created_at)));
+    tasks.order_by(|a, b| key(a).cmp(&key(b)).then_with(|| b.created_at.cmp(&a.created_at)));
     let mut rows = Vec::new();
     let mut before = String::new();
     for task in &tasks {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use hoist_proto::spec::{PlanAction, ProjectEvent, UpOptions};
+use hoist_toolbox::Gather;
 
 use super::{project_args, services_of};
 use crate::{
@@ -25,7 +26,7 @@ pub async fn run(cx: &Context, args: DeployArgs) -> Outcome {
                 let image = service.spec.task_template.container_spec.map(|container| container.image);
                 (service.spec.name, image.unwrap_or_default())
             })
-            .collect();
+            .into_map();
         for (name, service) in &mut project.services {
             // Images that are built locally are not in a registry.
             let Some(named) = service.image.as_mut().filter(|_| service.build.is_none()) else { continue };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hoist_proto::unit;
+use hoist_toolbox::Order;
 use serde_json::Value;
 
 use super::version;
@@ -114,7 +115,7 @@ fn swarm(swarm: &Value, line: &mut impl FnMut(usize, &str, String)) {
     line(2, "Node Address", show(&swarm["NodeAddr"]));
     let managers = swarm["RemoteManagers"].as_array().into_iter().flatten();
     let mut addresses: Vec<String> = managers.map(|manager| show(&manager["Addr"])).collect();
-    addresses.sort_unstable();
+    addresses.order();
     if !addresses.is_empty() {
         line(2, "Manager Addresses", String::new());
         addresses.into_iter().for_each(|address| line(3, "", address));

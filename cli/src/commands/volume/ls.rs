@@ -2,6 +2,7 @@
 
 use hoist_docker::dto::volume::{Volume, VolumeList};
 use hoist_proto::unit;
+use hoist_toolbox::Order;
 
 use crate::{
     Context, Exit, Outcome,
@@ -35,7 +36,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
         cx.printer.warn(warning);
     }
     let mut volumes = listed.volumes;
-    volumes.sort_by(|a, b| a.name.cmp(&b.name));
+    volumes.order_by(|a, b| a.name.cmp(&b.name));
     let rows = volumes.iter().map(row).collect();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)

@@ -6,6 +6,7 @@ use hoist_docker::dto::service::{
     DiscreteResource, FileTarget, GenericResource, NetworkTarget, PortConfig, Preference, Spread,
 };
 use hoist_proto::unit;
+use hoist_toolbox::Gather;
 
 use crate::spec::SpecError;
 
@@ -36,7 +37,7 @@ fn fields<'a>(flag: &'static str, text: &'a str) -> Result<BTreeMap<String, &'a 
             Some((key, value)) => Ok((key.trim().to_lowercase(), value.trim())),
             None => Err(SpecError::value(flag, text, format!("{field:?} is not KEY=VALUE"))),
         })
-        .collect()
+        .try_into_map()
 }
 
 /// Parses `[PUBLISHED[-LAST]:]TARGET[-LAST][/PROTOCOL]` or `published=…,target=…,protocol=…,mode=…`.

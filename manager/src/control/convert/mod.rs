@@ -20,6 +20,8 @@ use hoist_proto::{
     label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE},
     spec::{ComposeOrigin, Dependency, DependencyCondition, NetworkSpec, ServiceSpec, TaskSpec, VolumeSpec},
 };
+use hoist_toolbox::Gather;
+use hoist_toolbox::Order;
 
 use crate::hash::digest;
 
@@ -193,7 +195,7 @@ pub(crate) fn needed_files(project: &Project) -> Vec<String> {
     let configs = project.configs.values().filter(|config| !config.external).filter_map(|config| config.file.clone());
     let profiles = project.services.values().filter_map(|service| security::seccomp_file(service).map(str::to_owned));
     let mut files: Vec<String> = secrets.chain(configs).chain(profiles).collect();
-    files.sort();
+    files.order();
     files.dedup();
     files
 }
@@ -247,7 +249,7 @@ fn bound_to(service: &Service) -> Vec<String> {
         .filter(|from| !from.starts_with("container:"))
         .map(|from| from.split(':').next().unwrap_or(from).to_owned());
     let mut names: Vec<String> = shared.chain(mounts).collect();
-    names.sort();
+    names.order();
     names.dedup();
     names
 }
@@ -260,7 +262,7 @@ pub(crate) fn resource_labels(
     own: impl Iterator<Item = (String, String)>,
     definition: &impl serde::Serialize,
 ) -> BTreeMap<String, String> {
-    let mut labels: BTreeMap<String, String> = own.collect();
+    let mut labels: BTreeMap<String, String> = own.into_map();
     labels.insert(PROJECT.into(), project.to_owned());
     labels.insert(format!("com.docker.compose.{kind}"), key.to_owned());
     labels.insert(VERSION.into(), env!("CARGO_PKG_VERSION").into());

@@ -5,6 +5,7 @@ use hoist_proto::{
     label::PROJECT,
     spec::{FileContent, FileMount, Mount, MountKind, VolumeSpec},
 };
+use hoist_toolbox::Order;
 
 use super::{
     Desired, DesiredFile, DesiredResource, Inputs, Problems, container::pairs, resource_labels, resources::bytes,
@@ -15,7 +16,7 @@ use super::{
 pub(super) fn keys(service: &Service) -> Vec<String> {
     let volumes = service.volumes.iter().filter(|mount| mount.kind == model::MountKind::Volume);
     let mut keys: Vec<String> = volumes.filter_map(|mount| mount.source.clone()).collect();
-    keys.sort();
+    keys.order();
     keys.dedup();
     keys
 }
@@ -177,7 +178,7 @@ pub(super) fn stored_files(project: &Project, inputs: &Inputs, desired: &mut Des
         .flat_map(|service| &service.spec.task.container.files)
         .map(|file| (file.secret, file.source.clone()))
         .collect();
-    used.sort();
+    used.order();
     used.dedup();
     for (secret, key) in used {
         let kind = if secret { "secret" } else { "config" };

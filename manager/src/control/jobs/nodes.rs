@@ -1,6 +1,7 @@
 //! The cluster's nodes as shown to users of the job queue.
 
 use hoist_proto::spec::{Availability, JobState, NodeState, QueueNode};
+use hoist_toolbox::Order;
 
 use super::Control;
 use crate::jobs::View;
@@ -45,7 +46,7 @@ impl Control {
                 }
                 nodes.push(shown);
             }
-            nodes.sort_by(|one, other| one.name.cmp(&other.name));
+            nodes.order_by(|one, other| one.name.cmp(&other.name));
             nodes
         })
     }

@@ -7,6 +7,7 @@ use hoist_proto::{
     spec::{ClusterNetwork, ClusterVolume, DownOptions, ImageRemoval, Lifecycle, NodeState, ProjectEvent, Service},
 };
 use hoist_store::{Index, Tx};
+use hoist_toolbox::Order;
 use tokio::sync::mpsc;
 
 use super::lifecycle::chosen;
@@ -128,7 +129,7 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, 
             service.spec.remove_volumes = options.volumes;
         })?;
     }
-    going.images.sort();
+    going.images.order();
     going.images.dedup();
     if !options.services.is_empty() {
         return Ok(going);

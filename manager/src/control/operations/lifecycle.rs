@@ -10,6 +10,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Index, Tables, Tx};
+use hoist_toolbox::Gather;
 use tokio::sync::mpsc;
 
 use crate::control::{
@@ -95,7 +96,7 @@ impl Control {
                 Ok::<_, ControlError>(services)
             })
             .await?;
-        let ids: BTreeSet<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
+        let ids: BTreeSet<ServiceId> = services.iter().map(|service| service.id.clone()).into_set();
         watcher.know(ids.clone());
         watcher.until(|tables, _| all_stopped(tables, &ids)).await
     }

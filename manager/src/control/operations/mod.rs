@@ -6,6 +6,7 @@ mod prepare;
 mod up;
 
 use hoist_proto::spec::ProjectEvent;
+use hoist_toolbox::task::Tracked;
 use tokio::sync::mpsc;
 
 pub use prepare::{own_paths, read_files};
@@ -30,7 +31,7 @@ impl Control {
     {
         let (sender, receiver) = mpsc::channel(LINES);
         let work = work(self.clone(), sender.clone());
-        self.inner.requests.spawn(async move {
+        self.inner.requests.start(async move {
             let last = match work.await {
                 Ok(()) => ProjectEvent::Done,
                 Err(Failure(message)) => ProjectEvent::Error { message, exit_code: 1 },

@@ -10,6 +10,8 @@ use hoist_compose::model::{Dependents, MountKind, Project};
 use hoist_proto::spec::{
     GivenFile, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, UpOptions, UpRequest,
 };
+use hoist_toolbox::Gather;
+use hoist_toolbox::json;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::control::{
@@ -32,7 +34,7 @@ const MAX_FILE: u64 = 1 << 20;
 impl Control {
     /// Reads the project and the files that it names; changes nothing.
     pub(super) async fn prepare(&self, name: &str, request: UpRequest) -> Result<Prepared, ControlError> {
-        let mut project: Project = serde_json::from_value(request.project).map_err(ControlError::Malformed)?;
+        let mut project: Project = json::from_value(&request.project).map_err(ControlError::Malformed)?;
         if !is_name(name) {
             return Err(ControlError::Conflict(format!(
                 "invalid project name {name:?}: it may hold lower-case letters, digits, - and _, and begins with a letter or digit"
@@ -125,7 +127,7 @@ impl Control {
         let makes =
             |step: &&PlanStep| matches!(step.action, PlanAction::Create | PlanAction::Recreate | PlanAction::Start);
         let steps = planned.plan.steps.iter().filter(makes);
-        let made: BTreeSet<&str> = steps.filter_map(|step| step.service.as_deref()).collect();
+        let made: BTreeSet<&str> = steps.filter_map(|step| step.service.as_deref()).into_set();
         for service in &prepared.desired.services {
             let container = &service.spec.task.container;
             let policy = prepared.options.pull.unwrap_or(container.pull);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use hoist_proto::spec::{Lifecycle, PortSpec, Protocol, Service, ServiceSpec};
+use hoist_toolbox::Gather;
 
 use super::Planner;
 use crate::control::ControlError;
@@ -37,7 +38,7 @@ impl<'a> Holders<'a> {
         let names = container_name(spec).and_then(|name| self.names.get(name));
         let ports = spec.task.container.ports.iter();
         let ports = ports.filter_map(|port| self.ports.get(&(port.protocol, single(port)?)));
-        names.into_iter().chain(ports).flatten().copied().collect()
+        names.into_iter().chain(ports).flatten().copied().into_set()
     }
 }
 

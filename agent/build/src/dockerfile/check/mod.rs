@@ -6,6 +6,7 @@ mod stages;
 mod tests;
 mod variables;
 
+use hoist_toolbox::Order;
 use serde::{Deserialize, Serialize};
 
 use super::{Dockerfile, GlobalScope, IgnoreFile, Plan, Span};
@@ -96,7 +97,7 @@ pub fn check(file: &Dockerfile, global: &GlobalScope, plan: &Plan, context: &Che
         let wanted = !EXPERIMENTAL.contains(&warning.rule.as_str()) || named(&directive.experimental, &warning.rule);
         wanted && !named(&directive.skip, &warning.rule)
     });
-    warnings.sort_by(|a, b| (a.span, &a.rule).cmp(&(b.span, &b.rule)));
+    warnings.order_by(|a, b| (a.span, &a.rule).cmp(&(b.span, &b.rule)));
     warnings.dedup();
     warnings
 }

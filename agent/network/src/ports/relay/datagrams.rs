@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use hoist_toolbox::task::InSet;
 use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn6, recvmsg, sendmsg, setsockopt, sockopt,
 };
@@ -145,7 +146,7 @@ pub(super) async fn carry(incoming: Arc<Incoming>, mut target: watch::Receiver<S
                     Ok(socket) => {
                         let _ = socket.send(&datagram).await;
                         let (socket, used) = (Arc::new(socket), Arc::new(AtomicBool::new(false)));
-                        answers.spawn(answer(incoming.clone(), caller, socket.clone(), used.clone()));
+                        answers.start(answer(incoming.clone(), caller, socket.clone(), used.clone()));
                         conversations.insert(caller, Conversation { socket, used });
                     }
                     Err(error) => tracing::debug!(%error, %to, "cannot forward a datagram"),

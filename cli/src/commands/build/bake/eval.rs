@@ -13,6 +13,7 @@ use hcl::{
     },
     template::{Directive, Element, Strip},
 };
+use hoist_toolbox::Gather;
 use indexmap::IndexMap;
 use serde_json::{Map, Value};
 
@@ -247,7 +248,7 @@ impl Scope {
             return Err(format!("{name} takes {} arguments, but got {given}", function.params.len()));
         }
         let rest = arguments.split_off(function.params.len());
-        let mut inside: Locals = function.params.iter().cloned().zip(arguments).collect();
+        let mut inside: Locals = function.params.iter().cloned().zip(arguments).into_map();
         inside.extend(function.variadic.clone().map(|name| (name, Value::Array(rest))));
         if self.depth.get() >= DEEPEST {
             return Err(format!("{name} calls itself endlessly"));

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use hoist_compose::model::{Build, Project, Service};
+use hoist_toolbox::json;
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
@@ -222,7 +223,7 @@ fn target(project: &Project, service: &Service, build: &Build) -> Result<Target,
     set("attest", json!(attests))?;
     // Settings for which Compose has no key.
     if let Some(more) = build.extensions.0.get("x-bake") {
-        let more = serde_json::to_value(more)?;
+        let more = json::to_value(&more)?;
         for (name, value) in more.as_object().into_iter().flatten() {
             let value = match value {
                 // A single element can be written without the list.

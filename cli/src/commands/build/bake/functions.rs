@@ -1,6 +1,8 @@
 //! The functions for bake files, with the behaviour of HCL's and Terraform's standard functions.
 
 use base64::Engine as _;
+use hoist_toolbox::Order;
+use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 use sha2::Digest as _;
 
@@ -110,7 +112,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         "max" | "min" => {
             count(1, usize::MAX)?;
             let mut values = arguments.iter().map(float).collect::<Answer<Vec<_>>>()?;
-            values.sort_by(f64::total_cmp);
+            values.order_by(f64::total_cmp);
             number(if name == "max" { values[values.len() - 1] } else { values[0] })
         }
         "parseint" => {
@@ -335,7 +337,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         "sort" => {
             exactly(1)?;
             let mut all = texts(list(at(0))?)?;
-            all.sort();
+            all.order();
             all.into()
         }
         "setunion" => {
@@ -350,7 +352,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         }
         // Encodings.
         "jsonencode" => exactly(1).map(|()| at(0).to_string().into())?,
-        "jsondecode" => one().and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string()))?,
+        "jsondecode" => one().and_then(|text| json::from_str(&text).map_err(|error| error.to_string()))?,
         "base64encode" => base64::prelude::BASE64_STANDARD.encode(one()?).into(),
         "base64decode" => {
             let bytes = base64::prelude::BASE64_STANDARD.decode(one()?).map_err(|error| error.to_string())?;
@@ -371,7 +373,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
 /// Sorts an object by key, as HCL does.
 fn sorted(object: &Map<String, Value>) -> Vec<(&String, &Value)> {
     let mut all: Vec<_> = object.iter().collect();
-    all.sort_by_key(|(key, _)| *key);
+    all.order_by_key(|(key, _)| *key);
     all
 }
 

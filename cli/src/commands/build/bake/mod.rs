@@ -15,9 +15,11 @@ mod target;
 use std::path::PathBuf;
 
 use hoist_compose::model::Project;
+use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
 use super::{How, Part, several};
+use crate::commands::build::builders;
 use crate::{
     Context, Exit, Outcome,
     args::build::{BakeArgs, BakeList, Progress},
@@ -27,7 +29,7 @@ use crate::{
 
 /// `hoist bake`
 pub async fn run(cx: &Context, args: BakeArgs) -> Outcome {
-    args.builder.check()?;
+    builders::check(&args.builder)?;
     let check = match args.call.as_str() {
         "build" => args.check,
         "check" | "lint" => true,
@@ -59,7 +61,7 @@ pub async fn run(cx: &Context, args: BakeArgs) -> Outcome {
     }
     let plan = plan::Plan::new(&definitions, &args.targets, &overrides)?;
     if args.print {
-        cx.printer.line(serde_json::to_string_pretty(&plan.shown())?)?;
+        cx.printer.line(json::to_string_pretty(&plan.shown())?)?;
         return Ok(Exit::OK);
     }
     let progress = if args.quiet { Progress::Quiet } else { args.progress };
@@ -97,11 +99,11 @@ pub fn file_of(project: &Project, services: &[String]) -> Result<String, Failure
     written.ready(files::targets(project)?);
     let definitions = written.evaluate(&|_| None)?;
     let targets: Vec<String> = services.iter().map(|service| service.replace('.', "_")).collect();
-    Ok(serde_json::to_string_pretty(&plan::Plan::new(&definitions, &targets, &[])?.shown())?)
+    Ok(json::to_string_pretty(&plan::Plan::new(&definitions, &targets, &[])?.shown())?)
 }
 
 fn write(path: &PathBuf, value: &Value) -> Result<(), Failure> {
-    fs_err::write(path, serde_json::to_string_pretty(value)?)?;
+    fs_err::write(path, json::to_string_pretty(value)?)?;
     Ok(())
 }
 

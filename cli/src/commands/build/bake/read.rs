@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use hcl::{Body, Expression, Structure, Template, expr::TemplateExpr};
+use hoist_toolbox::json;
 use indexmap::IndexMap;
 use serde_json::Value;
 
@@ -113,8 +114,7 @@ impl Written {
     /// Returns an error with the file, and the position if it is known.
     pub fn json(&mut self, path: &Path, source: &str) -> Result<(), Failure> {
         let wrong = |what: String| Failure::new(format!("{}: {what}", path.display()));
-        let whole: serde_json::Map<String, Value> =
-            serde_json::from_str(source).map_err(|error| wrong(error.to_string()))?;
+        let whole: serde_json::Map<String, Value> = json::from_str(source).map_err(|error| wrong(error.to_string()))?;
         for (kind, named) in whole {
             if !["variable", "function", "group", "target"].contains(&kind.as_str()) {
                 self.locals.insert(kind, expression(named));
@@ -241,12 +241,11 @@ fn typed(default: &Value, value: String) -> Result<Value, String> {
             .parse()
             .map(super::functions::number)
             .map_err(|_| format!("the value {value:?} from the environment is not a number"))?,
-        Value::Array(_) | Value::Object(_) => serde_json::from_str(&value)
-            .ok()
-            .filter(|value: &Value| value.is_array() == default.is_array())
-            .ok_or_else(|| {
-                format!("the value {value:?} from the environment is not JSON of the same type as the default")
-            })?,
+        Value::Array(_) | Value::Object(_) => {
+            json::from_str(&value).ok().filter(|value: &Value| value.is_array() == default.is_array()).ok_or_else(
+                || format!("the value {value:?} from the environment is not JSON of the same type as the default"),
+            )?
+        }
     })
 }
 

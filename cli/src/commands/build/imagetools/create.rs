@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use hoist_image::{AnyManifest, Descriptor, Digest, Index, Platform, Reference, RemoteManifest, media_type};
+use hoist_toolbox::json;
 use serde_json::json;
 
 use super::{Registries, inspect::is_note, name, parts};
+use crate::commands::build::builders;
 use crate::{
     Context, Exit, Outcome,
     args::build::ImagetoolsCreateArgs,
@@ -24,7 +26,7 @@ pub struct Plan {
 
 /// Combines images under new names.
 pub async fn run(cx: &Context, args: ImagetoolsCreateArgs) -> Outcome {
-    args.builder.check()?;
+    builders::check(&args.builder)?;
     let tags = args.tags.iter().map(|tag| name(tag)).collect::<Result<Vec<_>, _>>()?;
     if tags.is_empty() && (!args.dry_run || args.append) {
         return Err(Failure::usage("name the new image with -t NAME"));
@@ -35,7 +37,7 @@ pub async fn run(cx: &Context, args: ImagetoolsCreateArgs) -> Outcome {
         wanted.push(named(source, tags.first())?);
     }
     for file in &args.files {
-        let descriptor: Descriptor = serde_json::from_slice(&fs_err::read(file)?)
+        let descriptor: Descriptor = json::from_slice(&fs_err::read(file)?)
             .map_err(|error| Failure::new(format!("{} is not a valid descriptor: {error}", file.display())))?;
         wanted.push(named(&descriptor.digest.to_string(), tags.first())?);
     }
@@ -70,7 +72,7 @@ pub async fn run(cx: &Context, args: ImagetoolsCreateArgs) -> Outcome {
         let descriptor = json!({ "mediaType": plan.media_type, "digest": digest, "size": plan.bytes.len() });
         let names: Vec<String> = tags.iter().map(ToString::to_string).collect();
         let known = json!({ "containerimage.descriptor": descriptor, "image.name": names.join(",") });
-        fs_err::write(path, serde_json::to_string_pretty(&known)?)?;
+        fs_err::write(path, json::to_string_pretty(&known)?)?;
     }
     Ok(Exit::OK)
 }

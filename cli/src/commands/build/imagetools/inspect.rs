@@ -1,9 +1,11 @@
 //! `hoist buildx imagetools inspect`
 
 use hoist_image::{AnyManifest, Descriptor, Reference, RemoteManifest};
+use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
 use super::{Registries, name, parts};
+use crate::commands::build::builders;
 use crate::{
     Context, Exit, Outcome,
     args::build::ImagetoolsInspectArgs,
@@ -14,7 +16,7 @@ use crate::{
 
 /// Shows an image or index in a registry.
 pub async fn run(cx: &Context, args: ImagetoolsInspectArgs) -> Outcome {
-    args.builder.check()?;
+    builders::check(&args.builder)?;
     let name = name(&args.name)?;
     let registries = Registries::of(cx, [&name].into_iter(), args.insecure)?;
     let found = registries.manifest(&name).await?;
@@ -27,8 +29,8 @@ pub async fn run(cx: &Context, args: ImagetoolsInspectArgs) -> Outcome {
         cx.printer.text(listing(&name, &found))?;
         return Ok(Exit::OK);
     };
-    let mut manifest = serde_json::to_value(&found.descriptor)?;
-    let content: Map<String, Value> = serde_json::from_slice(&found.bytes)?;
+    let mut manifest = json::to_value(&found.descriptor)?;
+    let content: Map<String, Value> = json::from_slice(&found.bytes)?;
     if let Value::Object(fields) = &mut manifest {
         // Merge the manifest's own fields with its digest and size.
         fields.extend(content);
@@ -51,7 +53,7 @@ async fn images(registries: &Registries, name: &Reference, found: &RemoteManifes
     let config = async |image: &RemoteManifest| -> Result<Value, Failure> {
         let AnyManifest::Image(manifest) = &image.content else { return Ok(Value::Null) };
         let bytes = registries.remote.blob(name, registries.auth(name), &manifest.config).await;
-        Ok(serde_json::from_slice(&bytes.map_err(|error| failed(&error))?)?)
+        Ok(json::from_slice(&bytes.map_err(|error| failed(&error))?)?)
     };
     if let AnyManifest::Image(_) = &found.content {
         return config(found).await;

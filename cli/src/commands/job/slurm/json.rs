@@ -1,6 +1,7 @@
 //! `squeue --json`: a job with Slurm's keys, beside Hoist's own.
 
 use hoist_proto::clock::Timestamp;
+use hoist_toolbox::json;
 use serde_json::{Value, json};
 
 use super::fields::{Entry, state};
@@ -50,7 +51,7 @@ pub fn job(entry: Entry<'_>) -> Result<Value, serde_json::Error> {
         ("user_id", json!(job.uid)),
         ("user_name", json!(job.user)),
     ];
-    let mut all = serde_json::to_value(job)?;
+    let mut all = json::to_value(&job)?;
     if let Value::Object(all) = &mut all {
         all.extend(keys.map(|(name, value)| (name.to_owned(), value)));
     }

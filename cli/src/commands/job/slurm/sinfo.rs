@@ -1,6 +1,7 @@
 //! `sinfo`
 
 use hoist_proto::spec::{PartitionSpec, QueueNode, QueueSpec};
+use hoist_toolbox::Order;
 
 use super::{
     super::{ls::ranges, sbatch::hosts},
@@ -217,7 +218,7 @@ fn folded(names: &[&str]) -> String {
         }
     }
     let text = groups.into_iter().map(|(stem, mut numbers)| {
-        numbers.sort_unstable();
+        numbers.order();
         match numbers.as_slice() {
             [] => stem,
             [one] => format!("{stem}{one}"),

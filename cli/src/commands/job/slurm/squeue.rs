@@ -123,7 +123,7 @@ async fn list(cx: &Context, options: &Options) -> Outcome {
     if options.has("json") {
         let jobs =
             jobs.iter().map(|job| json::job(Entry { job, waiting: None, now })).collect::<Result<Vec<_>, _>>()?;
-        cx.printer.line(serde_json::to_string_pretty(&serde_json::json!({ "jobs": jobs }))?)?;
+        cx.printer.line(hoist_toolbox::json::to_string_pretty(&serde_json::json!({ "jobs": jobs }))?)?;
         return Ok(Exit::OK);
     }
     let columns = match (options.value("Format"), options.value("format")) {

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use super::args::ComposeCommand;
-use crate::{Context, progress::Mode};
+use super::ComposeCommand;
+use crate::ProgressMode;
 
 /// Manage compose projects.
 #[derive(Debug, Args)]
@@ -73,7 +73,7 @@ pub struct ProjectArgs {
     pub parallel: Option<AtOnce>,
     /// How to show progress.
     #[arg(long, value_enum, value_name = "TYPE", global = true)]
-    pub progress: Option<Mode>,
+    pub progress: Option<ProgressMode>,
     /// Show which files are read, and the reason for each step.
     #[arg(long, global = true)]
     pub verbose: bool,
@@ -96,17 +96,6 @@ pub enum Ansi {
 pub struct AtOnce(Option<usize>);
 
 impl ProjectArgs {
-    /// Returns the context with the requested use of colours.
-    pub fn context(&self, context: &Context) -> Context {
-        let mut context = context.clone();
-        match self.ansi {
-            None | Some(Ansi::Auto) => {}
-            Some(Ansi::Always) => context.printer = context.printer.with_ansi(true),
-            Some(Ansi::Never) => context.printer = context.printer.with_ansi(false),
-        }
-        context
-    }
-
     /// Returns the maximum number of images to build, pull or push at the same time.
     pub fn at_once(&self) -> usize {
         self.parallel.and_then(|limit| limit.0).unwrap_or(usize::MAX)

@@ -2,6 +2,8 @@
 //!
 //! Records are sent as the JSON of their [`crate::spec`] types in `bytes` fields, so an older node ignores new fields
 //! as unknown keys.
+//!
+//! After a change of the `.proto` file, `cargo test --test generated` renews the code.
 
 #![allow(missing_docs, clippy::all)]
-tonic::include_proto!("hoist.v1");
+include!("generated/hoist.v1.rs");

@@ -1,35 +1,35 @@
 //! Connects an agent and a dispatcher in the same process: gRPC over in-memory pipes.
 
-use std::io;
+use std::{io, sync::Arc};
 
-use futures_util::Stream;
-use hyper_util::rt::TokioIo;
-use tokio::{io::DuplexStream, sync::mpsc};
-use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::{Channel, Endpoint};
+
+use crate::{
+    Connection,
+    grpc::{Connect, Incoming, lazy_channel},
+};
 
 /// The buffer size of each direction in bytes.
 const PIPE: usize = 64 << 10;
 
 /// Returns a channel for the agent, and the resulting connections for
 /// [`tonic::transport::server::Router::serve_with_incoming`].
-pub fn pipe() -> (Channel, impl Stream<Item = io::Result<DuplexStream>> + Send + use<>) {
+pub fn pipe() -> (Channel, Incoming) {
     let (sender, receiver) = mpsc::unbounded_channel();
-    let connector = tower::service_fn(move |_| {
+    let connect: Connect = Arc::new(move || {
         let (ours, theirs) = tokio::io::duplex(PIPE);
-        let sent = sender.send(theirs);
-        async move {
-            sent.map_err(|_| io::Error::new(io::ErrorKind::ConnectionRefused, "the dispatcher has ended"))?;
-            Ok::<_, io::Error>(TokioIo::new(ours))
-        }
+        let connected = match sender.send(Ok(Connection::anonymous(theirs))) {
+            Ok(()) => Ok(Connection::anonymous(ours)),
+            Err(_) => Err(io::Error::new(io::ErrorKind::ConnectionRefused, "the dispatcher has ended")),
+        };
+        Box::pin(std::future::ready(connected))
     });
-    // The address is only informative and never resolved.
-    let channel = Endpoint::from_static("http://dispatcher.local")
-        // Assignments that wait to be read must leave room for the answers to heartbeats.
+    let endpoint = Endpoint::from_static("http://dispatcher.local")
         .initial_stream_window_size(1 << 20)
-        .initial_connection_window_size(4 << 20)
-        .connect_with_connector_lazy(connector);
-    (channel, UnboundedReceiverStream::new(receiver).map(Ok))
+        .initial_connection_window_size(4 << 20);
+    (lazy_channel(&endpoint, connect), Box::pin(UnboundedReceiverStream::new(receiver)))
 }
 
 #[cfg(test)]
@@ -42,6 +42,7 @@ mod tests {
         dispatcher_client::DispatcherClient,
         dispatcher_server::{Dispatcher, DispatcherServer},
     };
+    use tokio_stream::{Stream, StreamExt};
     use tonic::{Request, Response, Status, Streaming};
 
     use super::*;

@@ -1,7 +1,12 @@
-//! The command line, with Docker's names and flags: one file per kind of object.
+//! hoist-args: the commands and flags of the command line, with Docker's names: one file per kind of object.
+//!
+//! What the commands do is in `hoist-cli`. A change there does not compile again what clap derives here.
+
+#![forbid(unsafe_code)]
 
 pub mod build;
 pub mod checkpoint;
+pub mod compose;
 pub mod container;
 pub mod context;
 pub mod create;
@@ -103,16 +108,16 @@ macro_rules! top_level {
 top_level! {
     /// Run a compose file: create and start its services
     #[command(display_order = 1)]
-    Up(super::commands::compose::UpCommand),
+    Up(compose::UpCommand),
     /// Stop and remove the containers and networks that `up` created
     #[command(display_order = 1)]
-    Down(super::commands::compose::DownCommand),
+    Down(compose::DownCommand),
     /// Rebuild and update services when their source files change
     #[command(display_order = 1)]
-    Watch(super::commands::compose::WatchCommand),
+    Watch(compose::WatchCommand),
     /// Manage compose projects
     #[command(display_order = 1)]
-    Compose(super::commands::compose::ComposeArgs),
+    Compose(compose::ComposeArgs),
 
     /// Manage jobs, which wait in a queue for free resources
     #[command(display_order = 1)]
@@ -459,6 +464,22 @@ pub struct ListFormat {
     /// Output format: table, json, 'table TEMPLATE' or a Go template
     #[arg(long, value_name = "FORMAT")]
     pub format: Option<String>,
+}
+
+/// How progress is shown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum ProgressMode {
+    /// tty on a terminal, plain elsewhere
+    #[default]
+    Auto,
+    /// Live lines, redrawn in place
+    Tty,
+    /// One line per change
+    Plain,
+    /// One JSON object per change
+    Json,
+    /// No progress
+    Quiet,
 }
 
 #[cfg(test)]

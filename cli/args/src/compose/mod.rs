@@ -1,17 +1,44 @@
 //! The subcommands of `hoist compose` and their flags, with the names and meanings of Docker Compose's.
 
+mod container;
+mod project;
+mod publish;
+mod up;
+
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
-use super::publish::PublishArgs;
-use super::{
-    args_container::{AttachArgs, CommitArgs, CpArgs, ExecArgs, ExportArgs, RunArgs},
-    args_up::{CreateArgs, DownArgs, ScaleArgs, UpArgs, WatchArgs},
-};
-use crate::args::build::BuilderChoice;
+use crate::build::BuilderChoice;
 
-pub use super::args_project::{ComposeArgs, ProjectArgs};
+pub use self::{container::*, project::*, publish::*, up::*};
+
+/// Run a compose file: create and start its services
+#[derive(Debug, Args)]
+pub struct UpCommand {
+    #[command(flatten)]
+    pub project: ProjectArgs,
+    #[command(flatten)]
+    pub up: UpArgs,
+}
+
+/// Stop and remove the containers and networks that `up` created
+#[derive(Debug, Args)]
+pub struct DownCommand {
+    #[command(flatten)]
+    pub project: ProjectArgs,
+    #[command(flatten)]
+    pub down: DownArgs,
+}
+
+/// Rebuild and update services when their source files change
+#[derive(Debug, Args)]
+pub struct WatchCommand {
+    #[command(flatten)]
+    pub project: ProjectArgs,
+    #[command(flatten)]
+    pub watch: WatchArgs,
+}
 
 #[derive(Debug, Subcommand)]
 pub enum ComposeCommand {

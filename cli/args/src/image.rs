@@ -164,7 +164,7 @@ pub struct PullArgs {
     pub quiet: bool,
     /// How to show progress
     #[arg(long, value_name = "MODE", default_value = "auto")]
-    pub progress: crate::progress::Mode,
+    pub progress: crate::ProgressMode,
     #[arg(value_name = "NAME[:TAG|@DIGEST]")]
     pub image: String,
 }
@@ -183,7 +183,7 @@ pub struct PushArgs {
     pub quiet: bool,
     /// How to show progress
     #[arg(long, value_name = "MODE", default_value = "auto")]
-    pub progress: crate::progress::Mode,
+    pub progress: crate::ProgressMode,
     #[arg(value_name = "NAME[:TAG]")]
     pub image: String,
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 
-use super::args_up::PullChoice;
+use super::PullChoice;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose attach web")]

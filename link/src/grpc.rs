@@ -1,0 +1,50 @@
+//! gRPC servers and channels over any kind of connection.
+//!
+//! tonic's code is generic over the connection and takes seconds to compile, so every server and channel of the
+//! program is started here, with one type of connection.
+
+use std::{io, sync::Arc};
+
+use futures_util::stream::BoxStream;
+use hoist_toolbox::task::Boxed;
+use hyper_util::rt::TokioIo;
+use tonic::{
+    codegen::http::Uri,
+    service::Routes,
+    transport::{Channel, Endpoint, Error, Server},
+};
+use tower::util::BoxService;
+
+use crate::Connection;
+
+/// The connections that a server accepts.
+pub type Incoming = BoxStream<'static, io::Result<Connection>>;
+
+/// Opens a channel's connection, at first and after it broke.
+pub type Connect = Arc<dyn Fn() -> Boxed<io::Result<Connection>> + Send + Sync>;
+
+/// Serves until `end` is ready and the calls in progress have ended.
+pub fn serve(mut server: Server, routes: Routes, incoming: Incoming, end: Boxed<()>) -> Boxed<Result<(), Error>> {
+    Box::pin(server.add_routes(routes).serve_with_incoming_shutdown(incoming, end))
+}
+
+/// Returns a channel that is connected.
+///
+/// # Errors
+/// When `connect` or the handshake of HTTP/2 fails.
+#[hoist_toolbox::boxed]
+pub async fn channel(endpoint: Endpoint, connect: Connect) -> Result<Channel, Error> {
+    endpoint.connect_with_connector(connector(connect)).await
+}
+
+/// Returns a channel that connects when it is used.
+pub fn lazy_channel(endpoint: &Endpoint, connect: Connect) -> Channel {
+    endpoint.connect_with_connector_lazy(connector(connect))
+}
+
+fn connector(connect: Connect) -> BoxService<Uri, TokioIo<Connection>, io::Error> {
+    BoxService::new(tower::service_fn(move |_| {
+        let connecting = connect();
+        async move { connecting.await.map(TokioIo::new) }
+    }))
+}

@@ -1,0 +1,128 @@
+//! Reads typed values from JSON, with errors that name the field.
+//!
+//! The compiler generates code for every type and each deserializer that reads it: for Hoist's types and
+//! `serde_json`'s three, that would be a sixth of the program. So `serde_json` only parses, and all types are read from
+//! the result by one small deserializer. It differs from `serde_json`'s in two ways: a struct's fields cannot be
+//! given as the items of an array, and strings cannot be borrowed.
+//!
+//! A crate reuses the code that the crates below it have generated. [`shared_json!`](crate::shared_json) makes use of that.
+
+mod name;
+mod reader;
+mod tape;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde::de::{DeserializeOwned, DeserializeSeed, Error as _};
+use serde_json::{Error, Value};
+
+use reader::Reader;
+use tape::Tape;
+
+/// Reads JSON text. An error has the position of a fault in the syntax, or the path of a wrong value.
+pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    Document::parse(bytes)?.read()
+}
+
+/// As [`from_slice`].
+pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
+    from_slice(text.as_bytes())
+}
+
+/// Reads an untyped value. An error has the path of the wrong value.
+pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, Error> {
+    Document::of(value)?.read()
+}
+
+/// JSON with valid syntax, which has not been given a type yet.
+pub struct Document(Tape);
+
+impl Document {
+    pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
+        let (mut tape, mut parser) = (Tape::default(), serde_json::Deserializer::from_slice(bytes));
+        tape.deserialize(&mut parser)?;
+        parser.end()?;
+        Ok(Self(tape))
+    }
+
+    pub fn of(value: &Value) -> Result<Self, Error> {
+        let mut tape = Tape::default();
+        tape.deserialize(value)?;
+        Ok(Self(tape))
+    }
+
+    /// Ignores the case of field names, as Go's decoder does. Values without fixed fields, such as maps of labels, keep
+    /// their names.
+    #[must_use]
+    pub fn in_any_case(mut self) -> Self {
+        self.0.any_case = true;
+        self
+    }
+
+    /// An error begins with the path of the wrong value, such as `map.a[1]: `, unless that is the whole document.
+    pub fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        match self.read_bare() {
+            Ok(value) => Ok(value),
+            Err(error) => Err(self.with_path(error)),
+        }
+    }
+
+    /// As [`Self::read`], but the error only has the reason. [`Self::path`] says where.
+    pub fn read_bare<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        self.0.last.set(0);
+        self.0.lacks_content.set(false);
+        T::deserialize(Reader { tape: &self.0, at: 0 })
+    }
+
+    /// Returns the path of the value at which reading failed. It is empty for the whole document.
+    pub fn path(&self) -> String {
+        self.0.path()
+    }
+
+    fn with_path(&self, error: Error) -> Error {
+        match self.path() {
+            path if path.is_empty() => error,
+            path => Error::custom(format_args!("{path}: {error}")),
+        }
+    }
+}
+
+/// As `serde_json`'s function, by way of compact text, which is the one form that types are written in.
+pub fn to_value<T: Serialize + ?Sized>(value: &T) -> Result<Value, Error> {
+    untyped(serde_json::to_vec(value))
+}
+
+/// Returns JSON that is indented by two spaces.
+pub fn to_string_pretty<T: Serialize + ?Sized>(value: &T) -> Result<String, Error> {
+    indented(serde_json::to_vec(value))
+}
+
+fn untyped(text: Result<Vec<u8>, Error>) -> Result<Value, Error> {
+    let text = text?;
+    let (mut tape, mut parser) = (Tape::default(), serde_json::Deserializer::from_slice(&text));
+    // The text is only as deep as the value that it was just written from.
+    parser.disable_recursion_limit();
+    tape.deserialize(&mut parser)?;
+    Ok(tape.value(0))
+}
+
+fn indented(text: Result<Vec<u8>, Error>) -> Result<String, Error> {
+    serde_json::to_string_pretty(&untyped(text)?)
+}
+
+/// Generates the code that reads and writes these types in the calling crate, where the crates above it find it.
+/// Otherwise each of them that does not import another would generate its own.
+#[macro_export]
+macro_rules! shared_json {
+    ($($type:ty),* $(,)?) => {
+        #[doc(hidden)]
+        pub fn shared_json_code(bytes: &[u8]) {
+            $(let _ = $crate::json::from_slice::<$type>(bytes).map(|value| $crate::json::to_value(&value));)*
+        }
+    };
+}
+
+shared_json!(Value, String, Vec<String>, Option<String>, Option<Vec<String>>, BTreeMap<String, String>, Option<u64>, Option<i64>, Option<u32>, Option<bool>);

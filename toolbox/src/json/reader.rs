@@ -1,0 +1,333 @@
+//! The deserializer that reads typed values from a [`Tape`].
+//!
+//! The compiler generates the methods with a type parameter for every type that is read. So they only pass on what the
+//! functions without one have found, and they offer a visitor no form but the one that it asked for.
+
+use serde::de::{
+    DeserializeSeed, Deserializer, EnumAccess, Error as _, Expected, MapAccess, SeqAccess, Unexpected, VariantAccess,
+    Visitor,
+};
+use serde::forward_to_deserialize_any;
+use serde_json::Error;
+
+use super::name::Name;
+use super::tape::{Tape, Token};
+
+/// One value of the document.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a> {
+    pub(super) tape: &'a Tape,
+    pub(super) at: usize,
+}
+
+impl<'a> Reader<'a> {
+    fn token(self) -> Token {
+        self.tape.token(self.at)
+    }
+
+    /// Moves to another value, which errors are then about.
+    fn enter(self, at: usize) -> Self {
+        self.tape.last.set(at);
+        Self { at, ..self }
+    }
+
+    #[cold]
+    fn wrong(self, expected: &dyn Expected) -> Error {
+        Error::invalid_type(self.tape.unexpected(self.at), expected)
+    }
+
+    fn content(self, length: u32) -> Content<'a> {
+        Content { outer: self, next: self.at + 1, left: length as usize }
+    }
+
+    #[inline(never)]
+    fn text(self, expected: &dyn Expected) -> Result<&'a str, Error> {
+        self.tape.text(self.at).ok_or_else(|| self.wrong(expected))
+    }
+
+    #[inline(never)]
+    fn items(self, expected: &dyn Expected) -> Result<Content<'a>, Error> {
+        match self.token() {
+            Token::Array { length, .. } => Ok(self.content(length)),
+            _ => Err(self.wrong(expected)),
+        }
+    }
+
+    /// As [`Self::items`], for a visitor that stops after so many.
+    #[inline(never)]
+    fn tuple(self, length: usize, expected: &dyn Expected) -> Result<Content<'a>, Error> {
+        match self.items(expected)? {
+            items if items.left > length => Err(Error::invalid_length(items.left, &"fewer elements in array")),
+            items => Ok(items),
+        }
+    }
+
+    #[inline(never)]
+    fn entries(self, expected: &dyn Expected) -> Result<Content<'a>, Error> {
+        match self.token() {
+            Token::Object { length, .. } => Ok(self.content(length)),
+            _ => Err(self.wrong(expected)),
+        }
+    }
+
+    #[inline(never)]
+    fn fields(self, names: &'static [&'static str], expected: &dyn Expected) -> Result<Content<'a>, Error> {
+        // Languages such as PHP write an empty object as an empty array.
+        if let Token::Array { length: 0, .. } = self.token() {
+            return Ok(self.content(0));
+        }
+        let entries = self.entries(expected)?;
+        self.tape.correct_names(self.at, names);
+        Ok(entries)
+    }
+
+    /// Splits the value of an enum into the name of the variant and its content.
+    #[inline(never)]
+    fn variant(self) -> Result<Variant<'a>, Error> {
+        match self.token() {
+            Token::Object { length: 1, .. } => Ok(Variant { outer: self, name: self.at + 1 }),
+            Token::Object { .. } => Err(Error::invalid_value(Unexpected::Map, &"map with a single key")),
+            _ => self.text(&"string or map").map(|_| Variant { outer: self, name: self.at }),
+        }
+    }
+}
+
+impl<'de> Deserializer<'de> for Reader<'_> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.token() {
+            Token::Null => visitor.visit_unit(),
+            Token::Bool(truth) => visitor.visit_bool(truth),
+            Token::Unsigned(number) => visitor.visit_u64(number),
+            Token::Signed(number) => visitor.visit_i64(number),
+            Token::Float(number) => visitor.visit_f64(number),
+            Token::Text { .. } | Token::Field(_) => visitor.visit_str(self.tape.text(self.at).unwrap_or_default()),
+            Token::Array { length, .. } => visitor.visit_seq(self.content(length)),
+            Token::Object { length, .. } => visitor.visit_map(self.content(length)),
+        }
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.text(&visitor) {
+            Ok(text) => visitor.visit_str(text),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.token() {
+            Token::Null => visitor.visit_none(),
+            _ => visitor.visit_some(self),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.items(&visitor) {
+            Ok(items) => visitor.visit_seq(items),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        match self.tuple(length, &visitor) {
+            Ok(items) => visitor.visit_seq(items),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.deserialize_tuple(length, visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.entries(&visitor) {
+            Ok(entries) => visitor.visit_map(entries),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        match self.fields(fields, &visitor) {
+            Ok(entries) => visitor.visit_map(entries),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        match self.variant() {
+            Ok(variant) => visitor.visit_enum(variant),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char bytes byte_buf unit unit_struct
+    }
+}
+
+/// What is left of an array or an object.
+struct Content<'a> {
+    outer: Reader<'a>,
+    next: usize,
+    left: usize,
+}
+
+impl<'a> Content<'a> {
+    /// Counts one more item or entry. An error that follows, such as a missing field, is about the whole.
+    #[inline(never)]
+    fn has_more(&mut self) -> bool {
+        self.outer.enter(self.outer.at);
+        let left = self.left.checked_sub(1);
+        self.left = left.unwrap_or(0);
+        left.is_some()
+    }
+
+    #[inline(never)]
+    fn name(&mut self) -> Option<Name<'a>> {
+        self.has_more().then(|| {
+            self.next += 1;
+            Name(self.outer.tape.text(self.next - 1).unwrap_or_default())
+        })
+    }
+
+    #[inline(never)]
+    fn value(&mut self) -> Reader<'a> {
+        let value = self.outer.enter(self.next);
+        self.next = value.tape.after(value.at);
+        value
+    }
+}
+
+impl<'de> SeqAccess<'de> for Content<'_> {
+    type Error = Error;
+
+    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
+        if !self.has_more() {
+            return Ok(None);
+        }
+        match seed.deserialize(self.value()) {
+            Ok(item) => Ok(Some(item)),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.left)
+    }
+}
+
+impl<'de> MapAccess<'de> for Content<'_> {
+    type Error = Error;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
+        let Some(name) = self.name() else { return Ok(None) };
+        match seed.deserialize(name) {
+            Ok(key) => Ok(Some(key)),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
+        seed.deserialize(self.value())
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.left)
+    }
+}
+
+/// The value of an enum: a name, or an object with one entry.
+struct Variant<'a> {
+    outer: Reader<'a>,
+    name: usize,
+}
+
+impl<'a> Variant<'a> {
+    #[inline(never)]
+    fn name(&self) -> Name<'a> {
+        Name(self.outer.tape.text(self.name).unwrap_or_default())
+    }
+
+    #[inline(never)]
+    fn content(self, expected: &str) -> Result<Reader<'a>, Error> {
+        match self.name == self.outer.at {
+            true => {
+                self.outer.tape.lacks_content.set(true);
+                Err(Error::invalid_type(Unexpected::UnitVariant, &expected))
+            }
+            false => Ok(self.outer.enter(self.name + 1)),
+        }
+    }
+}
+
+impl<'de> EnumAccess<'de> for Variant<'_> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Error> {
+        match seed.deserialize(self.name()) {
+            Ok(variant) => Ok((variant, self)),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl<'de> VariantAccess<'de> for Variant<'_> {
+    type Error = Error;
+
+    #[inline(never)]
+    fn unit_variant(self) -> Result<(), Error> {
+        if self.name == self.outer.at {
+            return Ok(());
+        }
+        let content = self.outer.enter(self.name + 1);
+        match content.token() {
+            Token::Null => Ok(()),
+            _ => Err(content.wrong(&"unit variant")),
+        }
+    }
+
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
+        seed.deserialize(self.content("newtype variant")?)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        self.content("tuple variant")?.deserialize_tuple(length, visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value, Error> {
+        self.content("struct variant")?.deserialize_struct("", fields, visitor)
+    }
+}

@@ -1,0 +1,229 @@
+//! A parsed JSON document as one flat list of tokens. Unlike a tree of values it takes two allocations, whatever it
+//! contains.
+
+use std::cell::Cell;
+use std::fmt::{self, Write};
+
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Unexpected, Visitor};
+use serde_json::{Map, Value};
+
+/// An array is followed by its items, an object by the name and the value of each entry. `end` is the index of the
+/// first token after them.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Token {
+    Null,
+    Bool(bool),
+    Unsigned(u64),
+    Signed(i64),
+    Float(f64),
+    Text {
+        start: usize,
+        length: u32,
+    },
+    /// The name of an entry, after its case was corrected.
+    Field(&'static &'static str),
+    Array {
+        end: usize,
+        length: u32,
+    },
+    Object {
+        end: usize,
+        length: u32,
+    },
+}
+
+#[derive(Default)]
+pub(super) struct Tape {
+    tokens: Vec<Cell<Token>>,
+    texts: String,
+    pub(super) any_case: bool,
+    /// The value that was read last, which is the one that an error is about.
+    pub(super) last: Cell<usize>,
+    /// Whether that value is the name of a variant whose content is missing.
+    pub(super) lacks_content: Cell<bool>,
+}
+
+impl Tape {
+    pub(super) fn token(&self, at: usize) -> Token {
+        self.tokens[at].get()
+    }
+
+    /// Returns the text at this index, if there is one.
+    pub(super) fn text(&self, at: usize) -> Option<&str> {
+        match self.token(at) {
+            Token::Text { start, length } => Some(&self.texts[start..start + length as usize]),
+            Token::Field(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// Returns the index of the first token after the value at this index.
+    pub(super) fn after(&self, at: usize) -> usize {
+        match self.token(at) {
+            Token::Array { end, .. } | Token::Object { end, .. } => end,
+            _ => at + 1,
+        }
+    }
+
+    /// Returns the value at this index. `Value`'s own deserializer would give a special meaning to one name.
+    pub(super) fn value(&self, at: usize) -> Value {
+        let mut next = at + 1;
+        match self.token(at) {
+            Token::Null => Value::Null,
+            Token::Bool(truth) => truth.into(),
+            Token::Unsigned(number) => number.into(),
+            Token::Signed(number) => number.into(),
+            Token::Float(number) => number.into(),
+            Token::Text { .. } | Token::Field(_) => self.text(at).into(),
+            Token::Array { end, length } => {
+                let mut items = Vec::with_capacity(length as usize);
+                while next < end {
+                    items.push(self.value(next));
+                    next = self.after(next);
+                }
+                items.into()
+            }
+            Token::Object { end, length } => {
+                let mut entries = Map::with_capacity(length as usize);
+                while next < end {
+                    entries.insert(self.text(next).unwrap_or_default().to_owned(), self.value(next + 1));
+                    next = self.after(next + 1);
+                }
+                entries.into()
+            }
+        }
+    }
+
+    /// Describes the value at this index for an error message.
+    pub(super) fn unexpected(&self, at: usize) -> Unexpected<'_> {
+        match self.token(at) {
+            Token::Null => Unexpected::Unit,
+            Token::Bool(truth) => Unexpected::Bool(truth),
+            Token::Unsigned(number) => Unexpected::Unsigned(number),
+            Token::Signed(number) => Unexpected::Signed(number),
+            Token::Float(number) => Unexpected::Float(number),
+            Token::Text { .. } | Token::Field(_) => Unexpected::Str(self.text(at).unwrap_or_default()),
+            Token::Array { .. } => Unexpected::Seq,
+            Token::Object { .. } => Unexpected::Map,
+        }
+    }
+
+    /// Gives the entries of an object the names of the fields that they mean, if case is ignored. An exact match takes
+    /// precedence over one in another case, and the first of those over later ones.
+    pub(super) fn correct_names(&self, object: usize, fields: &'static [&'static str]) {
+        if !self.any_case || fields.is_empty() {
+            return;
+        }
+        let (mut taken, mut others) = (vec![false; fields.len()], Vec::new());
+        let mut entry = object + 1;
+        while entry < self.after(object) {
+            let name = self.text(entry).unwrap_or_default();
+            match fields.iter().position(|field| *field == name) {
+                Some(field) => taken[field] = true,
+                None => others.push((entry, name)),
+            }
+            entry = self.after(entry + 1);
+        }
+        for (entry, name) in others {
+            let meant = fields.iter().position(|field| field.eq_ignore_ascii_case(name));
+            if let Some(field) = meant.filter(|field| !taken[*field]) {
+                taken[field] = true;
+                self.tokens[entry].set(Token::Field(&fields[field]));
+            }
+        }
+    }
+
+    /// Returns the path of the value that was read last, such as `map.a[1]`. It is empty for the whole document.
+    pub(super) fn path(&self) -> String {
+        let (goal, mut at, mut path) = (self.last.get(), 0, String::new());
+        while at < goal {
+            let is_object = matches!(self.token(at), Token::Object { .. });
+            let to_value = usize::from(is_object);
+            let (mut entry, mut index) = (at + 1, 0);
+            while self.after(entry + to_value) <= goal {
+                (entry, index) = (self.after(entry + to_value), index + 1);
+            }
+            // Writing to a string cannot fail.
+            let _ = match self.text(entry).filter(|_| is_object) {
+                Some(name) if path.is_empty() => write!(path, "{name}"),
+                Some(name) => write!(path, ".{name}"),
+                None => write!(path, "[{index}]"),
+            };
+            at = entry + to_value;
+        }
+        if let Some(variant) = self.text(goal).filter(|_| self.lacks_content.get()) {
+            path = if path.is_empty() { variant.to_owned() } else { format!("{path}.{variant}") };
+        }
+        path
+    }
+
+    fn push<E>(&mut self, token: Token) -> Result<(), E> {
+        self.tokens.push(Cell::new(token));
+        Ok(())
+    }
+}
+
+/// Appends one value. The recursion is as deep as the document, which the parser limits to 128 levels.
+impl<'de> DeserializeSeed<'de> for &mut Tape {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Tape {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("JSON")
+    }
+
+    fn visit_unit<E>(self) -> Result<(), E> {
+        self.push(Token::Null)
+    }
+
+    fn visit_bool<E>(self, truth: bool) -> Result<(), E> {
+        self.push(Token::Bool(truth))
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<(), E> {
+        self.push(Token::Unsigned(number))
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<(), E> {
+        self.push(Token::Signed(number))
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<(), E> {
+        self.push(Token::Float(number))
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        let length = u32::try_from(text.len()).map_err(|_| E::custom("a string is longer than 4 GiB"))?;
+        let start = self.texts.len();
+        self.texts.push_str(text);
+        self.push(Token::Text { start, length })
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        let (at, mut length) = (self.tokens.len(), 0u32);
+        self.push(Token::Null)?;
+        while items.next_element_seed(&mut *self)?.is_some() {
+            length = length.saturating_add(1);
+        }
+        self.tokens[at].set(Token::Array { end: self.tokens.len(), length });
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
+        let (at, mut length) = (self.tokens.len(), 0u32);
+        self.push(Token::Null)?;
+        while entries.next_key_seed(&mut *self)?.is_some() {
+            entries.next_value_seed(&mut *self)?;
+            length = length.saturating_add(1);
+        }
+        self.tokens[at].set(Token::Object { end: self.tokens.len(), length });
+        Ok(())
+    }
+}
