@@ -2,8 +2,8 @@
 //!
 //! The compiler generates code for every type and each deserializer that reads it: for Hoist's types and
 //! `serde_json`'s three, that would be a sixth of the program. So `serde_json` only parses, and all types are read from
-//! the result by one small deserializer. It differs from `serde_json`'s in two ways: a struct's fields cannot be
-//! given as the items of an array, and strings cannot be borrowed.
+//! the result by one small deserializer. Unlike with `serde_json`'s, a struct's fields cannot be given as the items of
+//! an array, strings cannot be borrowed, and the limits on depth and numbers also hold for fields that are ignored.
 //!
 //! A crate reuses the code that the crates below it have generated. [`shared_json!`](crate::shared_json) makes use of that.
 
@@ -12,11 +12,12 @@ mod reader;
 mod tape;
 #[cfg(test)]
 mod tests;
+mod undecodable;
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use serde::de::{DeserializeOwned, DeserializeSeed, Error as _};
+use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IgnoredAny};
 use serde_json::{Error, Value};
 
 use reader::Reader;
@@ -38,27 +39,38 @@ pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, Error> {
 }
 
 /// JSON with valid syntax, which has not been given a type yet.
-pub struct Document(Tape);
+pub struct Document {
+    tape: Tape,
+    /// The error for reading a string that is not Unicode, if there is one.
+    undecodable: String,
+}
 
 impl Document {
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        let (mut tape, mut parser) = (Tape::default(), serde_json::Deserializer::from_slice(bytes));
-        tape.deserialize(&mut parser)?;
-        parser.end()?;
-        Ok(Self(tape))
+        let error = match Tape::parse(bytes) {
+            Ok(tape) => return Ok(Self { tape, undecodable: String::new() }),
+            Err(error) => error,
+        };
+        if serde_json::from_slice::<IgnoredAny>(bytes).is_err() {
+            return Err(error);
+        }
+        let (bytes, positions) = undecodable::emptied(bytes);
+        let Ok(tape) = Tape::parse(&bytes) else { return Err(error) };
+        tape.mark_undecodable(&positions);
+        Ok(Self { tape, undecodable: error.to_string() })
     }
 
     pub fn of(value: &Value) -> Result<Self, Error> {
         let mut tape = Tape::default();
         tape.deserialize(value)?;
-        Ok(Self(tape))
+        Ok(Self { tape, undecodable: String::new() })
     }
 
     /// Ignores the case of field names, as Go's decoder does. Values without fixed fields, such as maps of labels, keep
     /// their names.
     #[must_use]
     pub fn in_any_case(mut self) -> Self {
-        self.0.any_case = true;
+        self.tape.any_case = true;
         self
     }
 
@@ -72,14 +84,25 @@ impl Document {
 
     /// As [`Self::read`], but the error only has the reason. [`Self::path`] says where.
     pub fn read_bare<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        self.0.last.set(0);
-        self.0.lacks_content.set(false);
-        T::deserialize(Reader { tape: &self.0, at: 0 })
+        self.tape.rewind();
+        let read = T::deserialize(Reader { tape: &self.tape, at: 0 });
+        match self.read_undecodable() {
+            Some(error) => Err(error),
+            None => read,
+        }
+    }
+
+    fn read_undecodable(&self) -> Option<Error> {
+        self.tape.met_undecodable.get().then(|| {
+            // The error has a position instead of a path.
+            self.tape.rewind();
+            Error::custom(&self.undecodable)
+        })
     }
 
     /// Returns the path of the value at which reading failed. It is empty for the whole document.
     pub fn path(&self) -> String {
-        self.0.path()
+        self.tape.path()
     }
 
     fn with_path(&self, error: Error) -> Error {

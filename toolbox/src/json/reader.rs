@@ -102,7 +102,9 @@ impl<'de> Deserializer<'de> for Reader<'_> {
             Token::Unsigned(number) => visitor.visit_u64(number),
             Token::Signed(number) => visitor.visit_i64(number),
             Token::Float(number) => visitor.visit_f64(number),
-            Token::Text { .. } | Token::Field(_) => visitor.visit_str(self.tape.text(self.at).unwrap_or_default()),
+            Token::Text { .. } | Token::Field(_) | Token::Undecodable => {
+                visitor.visit_str(self.tape.text(self.at).unwrap_or_default())
+            }
             Token::Array { length, .. } => visitor.visit_seq(self.content(length)),
             Token::Object { length, .. } => visitor.visit_map(self.content(length)),
         }

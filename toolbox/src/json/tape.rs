@@ -20,6 +20,8 @@ pub(super) enum Token {
         start: usize,
         length: u32,
     },
+    /// A string that is not Unicode.
+    Undecodable,
     /// The name of an entry, after its case was corrected.
     Field(&'static &'static str),
     Array {
@@ -41,9 +43,35 @@ pub(super) struct Tape {
     pub(super) last: Cell<usize>,
     /// Whether that value is the name of a variant whose content is missing.
     pub(super) lacks_content: Cell<bool>,
+    /// Whether a [`Token::Undecodable`] was read, as an empty text.
+    pub(super) met_undecodable: Cell<bool>,
 }
 
 impl Tape {
+    pub(super) fn parse(bytes: &[u8]) -> serde_json::Result<Self> {
+        let (mut tape, mut parser) = (Self::default(), serde_json::Deserializer::from_slice(bytes));
+        tape.deserialize(&mut parser)?;
+        parser.end()?;
+        Ok(tape)
+    }
+
+    /// Marks strings by their positions among all strings, in ascending order.
+    pub(super) fn mark_undecodable(&self, positions: &[usize]) {
+        let strings = self.tokens.iter().filter(|token| matches!(token.get(), Token::Text { .. }));
+        for (position, token) in strings.enumerate() {
+            if positions.binary_search(&position).is_ok() {
+                token.set(Token::Undecodable);
+            }
+        }
+    }
+
+    /// Forgets what was read.
+    pub(super) fn rewind(&self) {
+        self.last.set(0);
+        self.lacks_content.set(false);
+        self.met_undecodable.set(false);
+    }
+
     pub(super) fn token(&self, at: usize) -> Token {
         self.tokens[at].get()
     }
@@ -53,6 +81,10 @@ impl Tape {
         match self.token(at) {
             Token::Text { start, length } => Some(&self.texts[start..start + length as usize]),
             Token::Field(name) => Some(name),
+            Token::Undecodable => {
+                self.met_undecodable.set(true);
+                Some("")
+            }
             _ => None,
         }
     }
@@ -74,7 +106,7 @@ impl Tape {
             Token::Unsigned(number) => number.into(),
             Token::Signed(number) => number.into(),
             Token::Float(number) => number.into(),
-            Token::Text { .. } | Token::Field(_) => self.text(at).into(),
+            Token::Text { .. } | Token::Field(_) | Token::Undecodable => self.text(at).into(),
             Token::Array { end, length } => {
                 let mut items = Vec::with_capacity(length as usize);
                 while next < end {
@@ -102,7 +134,9 @@ impl Tape {
             Token::Unsigned(number) => Unexpected::Unsigned(number),
             Token::Signed(number) => Unexpected::Signed(number),
             Token::Float(number) => Unexpected::Float(number),
-            Token::Text { .. } | Token::Field(_) => Unexpected::Str(self.text(at).unwrap_or_default()),
+            Token::Text { .. } | Token::Field(_) | Token::Undecodable => {
+                Unexpected::Str(self.text(at).unwrap_or_default())
+            }
             Token::Array { .. } => Unexpected::Seq,
             Token::Object { .. } => Unexpected::Map,
         }

@@ -148,3 +148,21 @@ fn whatever_can_be_written_becomes_a_value() {
     let special = serde_json::json!({ "$serde_json::private::RawValue": "{" });
     assert_eq!(to_value(&special).unwrap(), special);
 }
+
+#[test]
+fn text_that_is_not_unicode_only_matters_where_it_is_read() {
+    let ignored = b"{\"a\\\"\\\\\":\"J\xfcrgen\",\"Labels\":{\"b\":\"c\"},\"d\":[{\"\xff\":\"\\ud83d\"}]}";
+    assert_eq!(from_slice::<Mode>(ignored).unwrap(), serde_json::from_slice::<Mode>(ignored).unwrap());
+    assert!(from_slice::<Value>(ignored).is_err());
+    let refused: [&[u8]; 5] = [
+        b"{\"Labels\":{\"a\":\"J\xfcrgen\"}}",
+        b"{\"Labels\":{\"J\xfcrgen\":\"a\"}}",
+        b"{\"Labels\":{\"a\":\"\\ud83d\"}}",
+        b"{\"a\":\"\\q\"}",
+        b"{\"a\":\"\\",
+    ];
+    for json in refused {
+        let theirs = serde_json::from_slice::<Mode>(json).unwrap_err().to_string();
+        assert_eq!(from_slice::<Mode>(json).unwrap_err().to_string(), theirs);
+    }
+}

@@ -1,0 +1,25 @@
+//! Strings that are not Unicode: bytes of another encoding, or half of a surrogate pair. Other programs write them, and
+//! they do no harm in a field that is not read.
+
+/// Returns the document with those strings emptied, and their positions among all its strings.
+pub(super) fn emptied(document: &[u8]) -> (Vec<u8>, Vec<usize>) {
+    let (mut kept, mut positions) = (Vec::with_capacity(document.len()), Vec::new());
+    let (mut rest, mut position) = (document, 0);
+    while let Some(start) = rest.iter().position(|byte| *byte == b'"') {
+        let mut end = start + 1;
+        while let Some(byte) = rest.get(end).filter(|byte| **byte != b'"') {
+            end += if *byte == b'\\' { 2 } else { 1 };
+        }
+        let Some(string) = rest.get(start..=end) else { break };
+        kept.extend_from_slice(&rest[..start]);
+        if serde_json::from_slice::<String>(string).is_ok() {
+            kept.extend_from_slice(string);
+        } else {
+            kept.extend_from_slice(b"\"\"");
+            positions.push(position);
+        }
+        (rest, position) = (&rest[end + 1..], position + 1);
+    }
+    kept.extend_from_slice(rest);
+    (kept, positions)
+}
