@@ -1,7 +1,7 @@
 //! Sorts without compiling the standard library's sort again for each call.
 //!
-//! That sort is generic over the items and the comparison, and about as large as two hundred lines of ours. Here it
-//! sorts positions, so there is one copy. Code whose speed depends on sorting, such as the scheduler, uses the original.
+//! That sort is generic over the items and the comparison. Here it sorts positions, so there is one copy.
+//! Code whose speed depends on sorting, such as the scheduler, uses the original.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};

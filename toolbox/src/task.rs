@@ -1,7 +1,7 @@
 //! Starts tasks without compiling tokio's task code again for each of them.
 //!
-//! That code is generic over the future, and about as large as a hundred lines of ours. These functions put the work on
-//! the heap, so that all tasks with the same result share one copy.
+//! That code is generic over the future. These functions put the work on the heap, so that
+//! all tasks with the same result share one copy.
 
 use std::any::Any;
 use std::marker::PhantomData;
