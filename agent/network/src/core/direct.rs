@@ -40,7 +40,7 @@ struct DirectSettings {
 impl DirectSettings {
     fn parse(spec: &NetworkSpec, default_mtu: Option<u32>) -> Result<Self, Error> {
         let ipvlan = spec.driver == "ipvlan";
-        let (mut mode, mut flags) = (IpVlanMode::L2, IpVlanFlags::empty());
+        let (mut mode, mut flags) = (IpVlanMode::L2, IpVlanFlags::Bridge);
         let kind = Overlaid::Macvlan(MacvlanMode::Bridge);
         let mut settings = Self { parent: None, kind, mtu: default_mtu, interface_prefix: "eth".into() };
         for (option, value) in &spec.options {
@@ -76,7 +76,7 @@ impl DirectSettings {
                 }
                 "ipvlan_flag" if ipvlan => {
                     flags = match value.as_str() {
-                        "" | "bridge" => IpVlanFlags::empty(),
+                        "" | "bridge" => IpVlanFlags::Bridge,
                         "private" => IpVlanFlags::Private,
                         "vepa" => IpVlanFlags::Vepa,
                         _ => return Err(wrong("expected bridge, private or vepa")),

@@ -1,11 +1,14 @@
 //! Netlink attributes: type, length and value, padded to four bytes, and nested in each other.
 
+use std::net::IpAddr;
+
 const NESTED: u16 = 1 << 15;
 const KIND: u16 = 0x3fff;
 
 /// Appends attributes to a request.
 ///
-/// nfnetlink expects numbers in network byte order, which the `be` methods write.
+/// nfnetlink expects numbers in network byte order, which the `be` methods write. rtnetlink mostly expects the
+/// host's, which the `ne` methods write.
 pub(crate) struct Attributes<'a>(pub(crate) &'a mut Vec<u8>);
 
 impl Attributes<'_> {
@@ -29,6 +32,26 @@ impl Attributes<'_> {
         self.bytes(kind, &value.to_be_bytes())
     }
 
+    pub(super) fn ne16(&mut self, kind: u16, value: u16) -> &mut Self {
+        self.bytes(kind, &value.to_ne_bytes())
+    }
+
+    pub(super) fn ne32(&mut self, kind: u16, value: u32) -> &mut Self {
+        self.bytes(kind, &value.to_ne_bytes())
+    }
+
+    /// Writes a boolean as one byte.
+    pub(super) fn switch(&mut self, kind: u16, on: bool) -> &mut Self {
+        self.bytes(kind, &[on.into()])
+    }
+
+    pub(super) fn address(&mut self, kind: u16, address: IpAddr) -> &mut Self {
+        match address {
+            IpAddr::V4(v4) => self.bytes(kind, &v4.octets()),
+            IpAddr::V6(v6) => self.bytes(kind, &v6.octets()),
+        }
+    }
+
     pub(crate) fn nest(&mut self, kind: u16, inside: impl FnOnce(&mut Attributes<'_>)) -> &mut Self {
         let start = self.0.len();
         self.0.extend_from_slice(&[0; 2]);
@@ -50,6 +73,27 @@ pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
         bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
         Some((kind, value))
     })
+}
+
+/// Returns the value of the first attribute of this type.
+pub(super) fn find(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
+    attributes(bytes).find(|(kind, _)| *kind == wanted).map(|(_, value)| value)
+}
+
+/// Reads a number in the host's byte order; `value` must have exactly four bytes.
+pub(super) fn read_ne32(value: &[u8]) -> Option<u32> {
+    value.try_into().ok().map(u32::from_ne_bytes)
+}
+
+/// Reads an address, whose family follows from its length.
+pub(super) fn read_address(value: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(value).ok().map(IpAddr::from);
+    v4.or_else(|| <[u8; 16]>::try_from(value).ok().map(IpAddr::from))
+}
+
+/// Reads a text, with or without a final zero byte.
+pub(super) fn read_text(value: &[u8]) -> Option<&str> {
+    std::str::from_utf8(value.strip_suffix(b"\0").unwrap_or(value)).ok()
 }
 
 #[cfg(test)]

@@ -1,22 +1,29 @@
-//! Requests of rtnetlink for links and their addresses.
+//! Requests of rtnetlink for links.
 
-use std::io;
-use std::net::IpAddr;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use netlink_packet_core::{Emitable, Parseable};
-use netlink_packet_route::AddressFamily;
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
-use netlink_packet_route::link::{
-    AfSpecInet6, AfSpecUnspec, BridgePortState, In6AddrGenMode, InfoBridge, InfoBridgePort, InfoData, InfoIpVlan,
-    InfoKind, InfoMacVlan, InfoPortData, InfoPortKind, InfoVeth, InfoVlan, LinkAttribute, LinkFlags, LinkInfo as Info,
-    LinkMessage,
-};
-
-use super::socket::{Batch, Family, Refusal, Socket};
+use super::attributes::{Attributes, attributes, find, read_ne32, read_text};
+use super::rtnl::{CREATE, Rtnl};
+use super::socket::{Batch, Refusal};
 use crate::mac::MacAddress;
 
-const CREATE: i32 = libc::NLM_F_CREATE | libc::NLM_F_EXCL;
+/// The size of `struct ifinfomsg`.
+const HEADER: usize = 16;
+
+// From linux/if_link.h, linux/if_bridge.h and linux/veth.h.
+const IFLA_BR_FORWARD_DELAY: u16 = 1;
+const IFLA_BRPORT_STATE: u16 = 1;
+const IFLA_BRPORT_MODE: u16 = 4;
+const IFLA_BRPORT_FLUSH: u16 = 24;
+const IFLA_BRPORT_ISOLATED: u16 = 33;
+const IFLA_INET6_ADDR_GEN_MODE: u16 = 8;
+const IFLA_IPVLAN_MODE: u16 = 1;
+const IFLA_IPVLAN_FLAGS: u16 = 2;
+const IFLA_MACVLAN_MODE: u16 = 1;
+const IFLA_VLAN_ID: u16 = 1;
+const IN6_ADDR_GEN_MODE_NONE: u8 = 1;
+const BR_STATE_DISABLED: u8 = 0;
+const VETH_INFO_PEER: u16 = 1;
 
 /// A link as the kernel describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +46,30 @@ pub(crate) struct VethEnd<'a> {
     pub(crate) mtu: Option<u32>,
 }
 
-pub(crate) use netlink_packet_route::link::{IpVlanFlags, IpVlanMode, MacVlanMode as MacvlanMode};
+/// `enum macvlan_mode` of linux/if_link.h.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MacvlanMode {
+    Private = 1,
+    Vepa = 2,
+    Bridge = 4,
+    Passthrough = 8,
+}
+
+/// `enum ipvlan_mode` of linux/if_link.h.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IpVlanMode {
+    L2 = 0,
+    L3 = 1,
+    L3S = 2,
+}
+
+/// `IPVLAN_F_*` of linux/if_link.h. The kernel accepts at most one of them; without any, the links are bridged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IpVlanFlags {
+    Bridge = 0,
+    Private = 1,
+    Vepa = 2,
+}
 
 /// The type of a link on top of another one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,39 +91,20 @@ pub(crate) struct OverlaidLink<'a> {
     pub(crate) mtu: Option<u32>,
 }
 
-/// An rtnetlink socket of one network namespace.
-#[derive(Debug)]
-pub(crate) struct Rtnl(pub(super) Socket);
-
 impl Rtnl {
-    /// Opens a socket in the calling thread's namespace.
-    pub(crate) fn open() -> io::Result<Self> {
-        Socket::open(Family::Route).map(Self)
-    }
-
-    /// Sends the requests; see [`Socket::send`].
-    pub(crate) fn send(&mut self, batch: Batch) -> Result<(), (usize, Refusal)> {
-        self.0.send(batch)
-    }
-
     /// Returns the link with this name.
     pub(crate) fn link(&mut self, name: &str) -> Result<Option<LinkInfo>, Refusal> {
-        let mut message = LinkMessage::default();
-        message.attributes.push(LinkAttribute::IfName(name.to_owned()));
-        self.one_link(&message)
+        self.one_link(&named(name))
     }
 
     /// Returns the link with this index.
     pub(crate) fn link_at(&mut self, index: u32) -> Result<Option<LinkInfo>, Refusal> {
-        let mut message = LinkMessage::default();
-        message.header.index = index;
-        self.one_link(&message)
+        self.one_link(&header(index, 0))
     }
 
-    fn one_link(&mut self, request: &LinkMessage) -> Result<Option<LinkInfo>, Refusal> {
+    fn one_link(&mut self, request: &[u8]) -> Result<Option<LinkInfo>, Refusal> {
         let mut found = None;
-        let answer =
-            self.0.dump(libc::RTM_GETLINK, 0, |out| emit(request, out), |_, body| found = found.take().or(parse(body)));
+        let answer = self.query(libc::RTM_GETLINK, 0, request, &mut |body| found = found.take().or(parse(body)));
         match answer {
             Err(refusal) if refusal.errno == nix::errno::Errno::ENODEV => Ok(None),
             Err(refusal) => Err(refusal),
@@ -104,286 +115,204 @@ impl Rtnl {
     /// Returns all links.
     pub(crate) fn links(&mut self) -> Result<Vec<LinkInfo>, Refusal> {
         let mut links = Vec::new();
-        self.0.dump(
-            libc::RTM_GETLINK,
-            libc::NLM_F_DUMP,
-            |out| emit(&LinkMessage::default(), out),
-            |_, body| links.extend(parse(body)),
-        )?;
+        self.query(libc::RTM_GETLINK, libc::NLM_F_DUMP, &header(0, 0), &mut |body| links.extend(parse(body)))?;
         Ok(links)
-    }
-
-    /// Returns all addresses with their prefix length and the index of their link.
-    pub(crate) fn addresses(&mut self) -> Result<Vec<(u32, IpAddr, u8)>, Refusal> {
-        let mut addresses = Vec::new();
-        self.0.dump(
-            libc::RTM_GETADDR,
-            libc::NLM_F_DUMP,
-            |out| emit(&AddressMessage::default(), out),
-            |_, body| {
-                let Ok(message) = AddressMessage::parse(body) else { return };
-                // On a link with a peer address, the own address is the "local" one. On other links both are equal, or
-                // one is missing.
-                let own = message.attributes.iter().find_map(|a| match a {
-                    AddressAttribute::Local(ip) => Some(*ip),
-                    _ => None,
-                });
-                let any = message.attributes.iter().find_map(|a| match a {
-                    AddressAttribute::Address(ip) => Some(*ip),
-                    _ => None,
-                });
-                if let Some(ip) = own.or(any) {
-                    addresses.push((message.header.index, ip, message.header.prefix_len));
-                }
-            },
-        )?;
-        Ok(addresses)
     }
 }
 
 impl Batch {
     /// Adds a bridge without spanning tree, whose address does not change when ports are added or removed.
     pub(crate) fn add_bridge(&mut self, name: &str, mac: MacAddress, mtu: Option<u32>) {
-        let mut message = LinkMessage::default();
-        message.attributes = vec![
-            LinkAttribute::IfName(name.to_owned()),
-            LinkAttribute::Address(mac.0.to_vec()),
-            LinkAttribute::LinkInfo(vec![
-                Info::Kind(InfoKind::Bridge),
-                Info::Data(InfoData::Bridge(vec![InfoBridge::ForwardDelay(0)])),
-            ]),
-        ];
-        message.attributes.extend(mtu.map(LinkAttribute::Mtu));
-        self.push(libc::RTM_NEWLINK, CREATE, |out| emit(&message, out));
+        let mut body = named(name);
+        Attributes(&mut body).bytes(libc::IFLA_ADDRESS, &mac.0);
+        put_kind(&mut body, "bridge", &|a| _ = a.ne32(IFLA_BR_FORWARD_DELAY, 0));
+        put_mtu(&mut body, mtu);
+        self.request(libc::RTM_NEWLINK, CREATE, &body);
     }
 
     /// Adds an interface pair whose second end is created in another namespace. Both ends are down.
     pub(crate) fn add_veth(&mut self, host: VethEnd<'_>, peer: VethEnd<'_>, namespace: BorrowedFd<'_>) {
-        let mut inside = LinkMessage::default();
-        inside.attributes = end_attributes(peer);
-        inside.attributes.push(LinkAttribute::NetNsFd(namespace.as_raw_fd()));
-        let mut message = LinkMessage::default();
-        message.attributes = end_attributes(host);
-        message.attributes.push(LinkAttribute::LinkInfo(vec![
-            Info::Kind(InfoKind::Veth),
-            Info::Data(InfoData::Veth(InfoVeth::Peer(inside))),
-        ]));
-        self.push(libc::RTM_NEWLINK, CREATE, |out| emit(&message, out));
+        let mut inside = end_message(0, peer);
+        put_namespace(&mut inside, namespace);
+        let mut body = end_message(0, host);
+        put_kind(&mut body, "veth", &|a| _ = a.bytes(VETH_INFO_PEER, &inside));
+        self.request(libc::RTM_NEWLINK, CREATE, &body);
     }
 
     /// Adds an interface pair with both ends in this namespace. Both are down.
     pub(crate) fn add_wire(&mut self, name: &str, peer: &str) {
-        let mut other = LinkMessage::default();
-        other.attributes.push(LinkAttribute::IfName(peer.to_owned()));
-        let mut message = LinkMessage::default();
-        message.attributes = vec![
-            LinkAttribute::IfName(name.to_owned()),
-            LinkAttribute::LinkInfo(vec![
-                Info::Kind(InfoKind::Veth),
-                Info::Data(InfoData::Veth(InfoVeth::Peer(other))),
-            ]),
-        ];
-        self.push(libc::RTM_NEWLINK, CREATE, |out| emit(&message, out));
+        let mut body = named(name);
+        put_kind(&mut body, "veth", &|a| _ = a.bytes(VETH_INFO_PEER, &named(peer)));
+        self.request(libc::RTM_NEWLINK, CREATE, &body);
     }
 
     /// Adds a link on top of another one, possibly in another namespace. It is down.
     pub(crate) fn add_overlaid(&mut self, link: OverlaidLink<'_>, namespace: BorrowedFd<'_>) {
-        let mut message = LinkMessage::default();
-        message.attributes = end_attributes(VethEnd { name: link.name, mac: link.mac, mtu: link.mtu });
-        message.attributes.push(LinkAttribute::Link(link.parent));
-        message.attributes.push(LinkAttribute::NetNsFd(namespace.as_raw_fd()));
-        let (kind, data) = match link.kind {
-            Overlaid::Macvlan(mode) => (InfoKind::MacVlan, InfoData::MacVlan(vec![InfoMacVlan::Mode(mode)])),
-            Overlaid::Ipvlan(mode, flags) => {
-                (InfoKind::IpVlan, InfoData::IpVlan(vec![InfoIpVlan::Mode(mode), InfoIpVlan::Flags(flags)]))
-            }
-        };
-        message.attributes.push(LinkAttribute::LinkInfo(vec![Info::Kind(kind), Info::Data(data)]));
-        self.push(libc::RTM_NEWLINK, CREATE, |out| emit(&message, out));
+        let mut body = end_message(0, VethEnd { name: link.name, mac: link.mac, mtu: link.mtu });
+        Attributes(&mut body).ne32(libc::IFLA_LINK, link.parent);
+        put_namespace(&mut body, namespace);
+        match link.kind {
+            Overlaid::Macvlan(mode) => put_kind(&mut body, "macvlan", &|a| _ = a.ne32(IFLA_MACVLAN_MODE, mode as u32)),
+            Overlaid::Ipvlan(mode, flags) => put_kind(&mut body, "ipvlan", &|a| {
+                a.ne16(IFLA_IPVLAN_MODE, mode as u16).ne16(IFLA_IPVLAN_FLAGS, flags as u16);
+            }),
+        }
+        self.request(libc::RTM_NEWLINK, CREATE, &body);
     }
 
     /// Adds the 802.1Q sub-interface `id` of the link with the index `over`.
     pub(crate) fn add_vlan(&mut self, name: &str, over: u32, id: u16) {
-        let mut message = LinkMessage::default();
-        message.attributes = vec![
-            LinkAttribute::IfName(name.to_owned()),
-            LinkAttribute::Link(over),
-            LinkAttribute::LinkInfo(vec![
-                Info::Kind(InfoKind::Vlan),
-                Info::Data(InfoData::Vlan(vec![InfoVlan::Id(id)])),
-            ]),
-        ];
-        self.push(libc::RTM_NEWLINK, CREATE, |out| emit(&message, out));
+        let mut body = named(name);
+        Attributes(&mut body).ne32(libc::IFLA_LINK, over);
+        put_kind(&mut body, "vlan", &|a| _ = a.ne16(IFLA_VLAN_ID, id));
+        self.request(libc::RTM_NEWLINK, CREATE, &body);
     }
 
     /// Adds a WireGuard interface in another namespace, without a key and down. Its encrypted packets are sent and
     /// received in the socket's namespace.
     pub(crate) fn add_wireguard(&mut self, name: &str, namespace: BorrowedFd<'_>) {
-        let mut message = LinkMessage::default();
-        message.attributes = vec![
-            LinkAttribute::IfName(name.to_owned()),
-            LinkAttribute::NetNsFd(namespace.as_raw_fd()),
-            LinkAttribute::LinkInfo(vec![Info::Kind(InfoKind::Wireguard)]),
-        ];
-        self.push(libc::RTM_NEWLINK, CREATE, |out| emit(&message, out));
+        let mut body = named(name);
+        put_namespace(&mut body, namespace);
+        Attributes(&mut body).nest(libc::IFLA_LINKINFO, |a| _ = a.text(libc::IFLA_INFO_KIND, "wireguard"));
+        self.request(libc::RTM_NEWLINK, CREATE, &body);
     }
 
     /// Disables automatic IPv6 addresses on a link, as a bridge's port does not need any.
     pub(crate) fn no_automatic_ipv6(&mut self, name: &str) {
-        self.set(
-            name,
-            vec![LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(vec![AfSpecInet6::AddrGenMode(
-                In6AddrGenMode::None,
-            )])])],
-        );
+        self.set(name, &|a| {
+            a.nest(libc::IFLA_AF_SPEC, |a| {
+                a.nest(libc::AF_INET6 as u16, |a| _ = a.bytes(IFLA_INET6_ADDR_GEN_MODE, &[IN6_ADDR_GEN_MODE_NONE]));
+            });
+        });
     }
 
     /// Disables ARP, and makes the kernel split large packets before they are sent.
     pub(crate) fn set_plain(&mut self, name: &str) {
-        let mut message = LinkMessage::default();
-        message.header.flags = LinkFlags::Noarp;
-        message.header.change_mask = LinkFlags::Noarp;
-        message.attributes = vec![LinkAttribute::IfName(name.to_owned()), LinkAttribute::GsoMaxSegs(1)];
-        self.push(libc::RTM_SETLINK, 0, |out| emit(&message, out));
+        let mut body = header(0, libc::IFF_NOARP);
+        Attributes(&mut body).text(libc::IFLA_IFNAME, name).ne32(libc::IFLA_GSO_MAX_SEGS, 1);
+        self.request(libc::RTM_SETLINK, 0, &body);
     }
 
     /// Makes the link a port of the bridge with this index.
     pub(crate) fn set_master(&mut self, name: &str, bridge: u32) {
-        self.set(name, vec![LinkAttribute::Controller(bridge)]);
+        self.set(name, &|a| _ = a.ne32(libc::IFLA_MASTER, bridge));
     }
 
     /// Sets a bridge port's options: `isolated` ports cannot reach each other, and `hairpin` ports can receive their
     /// own packets.
     pub(crate) fn set_port(&mut self, name: &str, isolated: bool, hairpin: bool) {
-        self.change_port(name, vec![InfoBridgePort::Isolated(isolated), InfoBridgePort::HairpinMode(hairpin)]);
+        self.change_port(name, &|a| _ = a.switch(IFLA_BRPORT_ISOLATED, isolated).switch(IFLA_BRPORT_MODE, hairpin));
     }
 
     /// Sets the name, link address and MTU of a link that is down.
     pub(crate) fn set_end(&mut self, index: u32, end: VethEnd<'_>) {
-        let mut message = LinkMessage::default();
-        message.header.index = index;
-        message.attributes = end_attributes(end);
-        self.push(libc::RTM_SETLINK, 0, |out| emit(&message, out));
+        self.request(libc::RTM_SETLINK, 0, &end_message(index, end));
     }
 
     /// Sets the text that is shown with the link.
     pub(crate) fn set_alias(&mut self, name: &str, alias: &str) {
-        self.set(name, vec![LinkAttribute::IfAlias(alias.to_owned())]);
+        self.set(name, &|a| _ = a.text(libc::IFLA_IFALIAS, alias));
     }
 
     /// Disables a bridge port, and forgets the link addresses behind it. Taking the link down has the same effect, but
     /// waits for all processors.
     pub(crate) fn cut_port(&mut self, name: &str) {
-        self.change_port(name, vec![InfoBridgePort::State(BridgePortState::Disabled), InfoBridgePort::Flush]);
+        self.change_port(name, &|a| _ = a.bytes(IFLA_BRPORT_STATE, &[BR_STATE_DISABLED]).bytes(IFLA_BRPORT_FLUSH, &[]));
     }
 
     pub(crate) fn set_mtu(&mut self, name: &str, mtu: u32) {
-        self.set(name, vec![LinkAttribute::Mtu(mtu)]);
+        self.set(name, &|a| _ = a.ne32(libc::IFLA_MTU, mtu));
     }
 
     pub(crate) fn set_up(&mut self, name: &str) {
-        let mut message = LinkMessage::default();
-        message.header.flags = LinkFlags::Up;
-        message.header.change_mask = LinkFlags::Up;
-        message.attributes.push(LinkAttribute::IfName(name.to_owned()));
-        self.push(libc::RTM_SETLINK, 0, |out| emit(&message, out));
+        let mut body = header(0, libc::IFF_UP);
+        Attributes(&mut body).text(libc::IFLA_IFNAME, name);
+        self.request(libc::RTM_SETLINK, 0, &body);
     }
 
     pub(crate) fn delete_link(&mut self, name: &str) {
-        let mut message = LinkMessage::default();
-        message.attributes.push(LinkAttribute::IfName(name.to_owned()));
-        self.push(libc::RTM_DELLINK, 0, |out| emit(&message, out));
-    }
-
-    /// Adds an address to a link, without duplicate detection: we have chosen the address, and it would be unusable for
-    /// a second.
-    pub(crate) fn add_address(&mut self, index: u32, address: IpAddr, prefix: u8) {
-        let message = address_message(index, address, prefix);
-        self.push(libc::RTM_NEWADDR, libc::NLM_F_CREATE | libc::NLM_F_REPLACE, |out| emit(&message, out));
-    }
-
-    pub(crate) fn delete_address(&mut self, index: u32, address: IpAddr, prefix: u8) {
-        let message = address_message(index, address, prefix);
-        self.push(libc::RTM_DELADDR, 0, |out| emit(&message, out));
+        self.request(libc::RTM_DELLINK, 0, &named(name));
     }
 
     /// The kernel only accepts the settings of bridge ports with `RTM_NEWLINK`.
-    fn change_port(&mut self, name: &str, data: Vec<InfoBridgePort>) {
-        let mut message = LinkMessage::default();
-        message.attributes = vec![
-            LinkAttribute::IfName(name.to_owned()),
-            LinkAttribute::LinkInfo(vec![
-                Info::PortKind(InfoPortKind::Bridge),
-                Info::PortData(InfoPortData::BridgePort(data)),
-            ]),
-        ];
-        self.push(libc::RTM_NEWLINK, 0, |out| emit(&message, out));
+    fn change_port(&mut self, name: &str, data: &dyn Fn(&mut Attributes<'_>)) {
+        let mut body = named(name);
+        Attributes(&mut body).nest(libc::IFLA_LINKINFO, |a| {
+            a.text(libc::IFLA_INFO_SLAVE_KIND, "bridge").nest(libc::IFLA_INFO_SLAVE_DATA, data);
+        });
+        self.request(libc::RTM_NEWLINK, 0, &body);
     }
 
-    fn set(&mut self, name: &str, attributes: Vec<LinkAttribute>) {
-        let mut message = LinkMessage::default();
-        message.attributes = attributes;
-        message.attributes.push(LinkAttribute::IfName(name.to_owned()));
-        self.push(libc::RTM_SETLINK, 0, |out| emit(&message, out));
+    fn set(&mut self, name: &str, settings: &dyn Fn(&mut Attributes<'_>)) {
+        let mut body = header(0, 0);
+        settings(&mut Attributes(&mut body));
+        Attributes(&mut body).text(libc::IFLA_IFNAME, name);
+        self.request(libc::RTM_SETLINK, 0, &body);
     }
 }
 
-fn end_attributes(end: VethEnd<'_>) -> Vec<LinkAttribute> {
-    let mut attributes = vec![LinkAttribute::IfName(end.name.to_owned())];
-    attributes.extend(end.mac.map(|m| LinkAttribute::Address(m.0.to_vec())));
-    attributes.extend(end.mtu.map(LinkAttribute::Mtu));
-    attributes
+/// Returns a `struct ifinfomsg` that turns on `flags` and leaves the link's other flags alone.
+fn header(index: u32, flags: libc::c_int) -> Vec<u8> {
+    // Family and device type, index, flags, and the mask of the flags to change.
+    [[0; 4], index.to_ne_bytes(), flags.to_ne_bytes(), flags.to_ne_bytes()].concat()
 }
 
-fn address_message(index: u32, address: IpAddr, prefix: u8) -> AddressMessage {
-    let mut message = AddressMessage::default();
-    message.header.index = index;
-    message.header.prefix_len = prefix;
-    message.attributes = vec![AddressAttribute::Local(address), AddressAttribute::Address(address)];
-    match address {
-        IpAddr::V4(v4) => {
-            message.header.family = AddressFamily::Inet;
-            if prefix < 31 {
-                let broadcast = v4.to_bits() | (u32::MAX >> prefix);
-                message.attributes.push(AddressAttribute::Broadcast(broadcast.into()));
-            }
-        }
-        IpAddr::V6(_) => {
-            message.header.family = AddressFamily::Inet6;
-            message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
-        }
+/// Begins a message about the link with this name.
+pub(super) fn named(name: &str) -> Vec<u8> {
+    end_message(0, VethEnd { name, mac: None, mtu: None })
+}
+
+fn end_message(index: u32, end: VethEnd<'_>) -> Vec<u8> {
+    let mut body = header(index, 0);
+    Attributes(&mut body).text(libc::IFLA_IFNAME, end.name);
+    if let Some(mac) = end.mac {
+        Attributes(&mut body).bytes(libc::IFLA_ADDRESS, &mac.0);
     }
-    message
+    put_mtu(&mut body, end.mtu);
+    body
 }
 
-fn parse(body: &[u8]) -> Option<LinkInfo> {
-    let message = LinkMessage::parse(body).ok()?;
+pub(super) fn put_mtu(body: &mut Vec<u8>, mtu: Option<u32>) {
+    if let Some(mtu) = mtu {
+        Attributes(body).ne32(libc::IFLA_MTU, mtu);
+    }
+}
+
+pub(super) fn put_namespace(body: &mut Vec<u8>, namespace: BorrowedFd<'_>) {
+    Attributes(body).bytes(libc::IFLA_NET_NS_FD, &namespace.as_raw_fd().to_ne_bytes());
+}
+
+/// Appends the type of a new link, and the settings that `data` writes for that type.
+pub(super) fn put_kind(body: &mut Vec<u8>, kind: &str, data: &dyn Fn(&mut Attributes<'_>)) {
+    Attributes(body).nest(libc::IFLA_LINKINFO, |a| {
+        a.text(libc::IFLA_INFO_KIND, kind).nest(libc::IFLA_INFO_DATA, data);
+    });
+}
+
+pub(super) fn parse(body: &[u8]) -> Option<LinkInfo> {
+    let (header, rest) = body.split_first_chunk::<HEADER>()?;
     let mut link = LinkInfo {
-        index: message.header.index,
+        index: read_ne32(&header[4..8])?,
         name: String::new(),
-        up: message.header.flags.contains(LinkFlags::Up),
+        up: read_ne32(&header[8..12])? & libc::IFF_UP as u32 != 0,
         mtu: 0,
         mac: None,
         bridge: false,
         master: None,
         alias: None,
     };
-    for attribute in message.attributes {
-        match attribute {
-            LinkAttribute::IfName(name) => link.name = name,
-            LinkAttribute::Mtu(mtu) => link.mtu = mtu,
-            LinkAttribute::IfAlias(alias) => link.alias = Some(alias),
-            LinkAttribute::Controller(index) => link.master = Some(index),
-            LinkAttribute::Address(bytes) => link.mac = bytes.try_into().ok().map(MacAddress),
-            LinkAttribute::LinkInfo(infos) => link.bridge = infos.contains(&Info::Kind(InfoKind::Bridge)),
+    for (kind, value) in attributes(rest) {
+        match kind {
+            libc::IFLA_IFNAME => link.name = read_text(value)?.to_owned(),
+            libc::IFLA_MTU => link.mtu = read_ne32(value)?,
+            libc::IFLA_IFALIAS => link.alias = Some(read_text(value)?.to_owned()),
+            libc::IFLA_MASTER => link.master = Some(read_ne32(value)?),
+            libc::IFLA_ADDRESS => link.mac = value.try_into().ok().map(MacAddress),
+            libc::IFLA_LINKINFO => {
+                link.bridge = find(value, libc::IFLA_INFO_KIND).and_then(read_text) == Some("bridge")
+            }
             _ => {}
         }
     }
     Some(link)
-}
-
-pub(super) fn emit<T: Emitable>(message: &T, out: &mut Vec<u8>) {
-    let start = out.len();
-    out.resize(start + message.buffer_len(), 0);
-    message.emit(&mut out[start..]);
 }

@@ -4,18 +4,23 @@
 //! asynchronous wrapper would only add latency. The number of calls determines the cost, so [`Batch`] sends many
 //! requests in one.
 
+mod address;
 mod attributes;
 mod generic;
 mod link;
 mod neighbour;
 mod route;
+mod rtnl;
 mod rule;
 mod socket;
+#[cfg(test)]
+mod tests;
 mod watch;
 
 pub(crate) use attributes::{Attributes, attributes};
 pub(crate) use generic::Generic;
-pub(crate) use link::{IpVlanFlags, IpVlanMode, MacvlanMode, Overlaid, OverlaidLink, Rtnl, VethEnd};
+pub(crate) use link::{IpVlanFlags, IpVlanMode, MacvlanMode, Overlaid, OverlaidLink, VethEnd};
+pub(crate) use rtnl::Rtnl;
 pub(crate) use rule::{MAIN, Matches, RoutingRule};
 pub(crate) use socket::{Batch, Family, Refusal, Socket};
 pub(crate) use watch::{Notes, Watch};

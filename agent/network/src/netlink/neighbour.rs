@@ -1,42 +1,45 @@
 //! Requests of rtnetlink for neighbours: which link address an IP address has, and on which machine a link address is.
 
 use std::net::IpAddr;
-use std::os::fd::{AsFd, AsRawFd as _};
+use std::os::fd::AsFd;
 
-use netlink_packet_core::Parseable;
-use netlink_packet_route::AddressFamily;
-use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkInfo as Info, LinkMessage};
-use netlink_packet_route::neighbour::{
-    NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
-};
-
-use super::link::{Rtnl, emit};
+use super::attributes::{Attributes, find, read_address, read_ne32};
+use super::link::{named, put_kind, put_mtu, put_namespace};
+use super::rtnl::{CREATE, REPLACE, Rtnl, family};
 use super::socket::{Batch, Refusal};
 use crate::mac::MacAddress;
 use crate::model::Overlay;
 
-const REPLACE: i32 = libc::NLM_F_CREATE | libc::NLM_F_REPLACE;
+/// The size of `struct ndmsg`.
+const HEADER: usize = 12;
+/// The family of a tunnel's entries, whatever the family of their addresses is.
+const BRIDGE: u8 = libc::AF_BRIDGE as u8;
+
+// From linux/if_link.h.
+const IFLA_VXLAN_ID: u16 = 1;
+const IFLA_VXLAN_LOCAL: u16 = 4;
+const IFLA_VXLAN_LEARNING: u16 = 7;
+const IFLA_VXLAN_PROXY: u16 = 11;
+const IFLA_VXLAN_PORT: u16 = 15;
+const IFLA_VXLAN_LOCAL6: u16 = 17;
+const IFLA_VXLAN_UDP_CSUM: u16 = 18;
+const IFLA_VXLAN_UDP_ZERO_CSUM6_TX: u16 = 19;
+const IFLA_VXLAN_UDP_ZERO_CSUM6_RX: u16 = 20;
+
+/// A neighbour or a tunnel's entry, as the kernel describes it.
+pub(super) struct Entry {
+    link: u32,
+    permanent: bool,
+    address: IpAddr,
+    mac: MacAddress,
+}
 
 impl Rtnl {
     /// Returns a tunnel's entries: for each link address, the machine on which it is.
     pub(crate) fn forwards(&mut self, tunnel: u32) -> Result<Vec<(MacAddress, IpAddr)>, Refusal> {
         let mut all = Vec::new();
-        let mut wanted = NeighbourMessage::default();
-        wanted.header.family = AddressFamily::Bridge;
-        wanted.header.ifindex = tunnel;
-        self.neighbour_messages(&wanted, |message| {
-            let address = message.attributes.iter().find_map(|a| match a {
-                NeighbourAttribute::Destination(NeighbourAddress::Inet(a)) => Some(IpAddr::V4(*a)),
-                NeighbourAttribute::Destination(NeighbourAddress::Inet6(a)) => Some(IpAddr::V6(*a)),
-                // The kernel uses the bridge's family here, whatever the tunnel's is.
-                NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => address(bytes),
-                _ => None,
-            });
-            if message.header.ifindex == tunnel
-                && let (Some(mac), Some(address)) = (link_address(message), address)
-            {
-                all.push((mac, address));
-            }
+        self.query(libc::RTM_GETNEIGH, libc::NLM_F_DUMP, &header(BRIDGE, tunnel, 0, 0), &mut |body| {
+            all.extend(parse(body).filter(|e| e.link == tunnel).map(|e| (e.mac, e.address)));
         })?;
         Ok(all)
     }
@@ -44,41 +47,12 @@ impl Rtnl {
     /// Returns the permanent neighbours of a link.
     pub(crate) fn neighbours(&mut self, link: u32) -> Result<Vec<(IpAddr, MacAddress)>, Refusal> {
         let mut all = Vec::new();
-        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            let mut wanted = NeighbourMessage::default();
-            wanted.header.family = family;
-            self.neighbour_messages(&wanted, |message| {
-                let address = message.attributes.iter().find_map(|a| match a {
-                    NeighbourAttribute::Destination(NeighbourAddress::Inet(a)) => Some(IpAddr::V4(*a)),
-                    NeighbourAttribute::Destination(NeighbourAddress::Inet6(a)) => Some(IpAddr::V6(*a)),
-                    _ => None,
-                });
-                if message.header.ifindex == link
-                    && message.header.state == NeighbourState::Permanent
-                    && let (Some(address), Some(mac)) = (address, link_address(message))
-                {
-                    all.push((address, mac));
-                }
+        for v6 in [false, true] {
+            self.query(libc::RTM_GETNEIGH, libc::NLM_F_DUMP, &header(family(v6), 0, 0, 0), &mut |body| {
+                all.extend(parse(body).filter(|e| e.link == link && e.permanent).map(|e| (e.address, e.mac)));
             })?;
         }
         Ok(all)
-    }
-
-    fn neighbour_messages(
-        &mut self,
-        wanted: &NeighbourMessage,
-        mut each: impl FnMut(&NeighbourMessage),
-    ) -> Result<(), Refusal> {
-        self.0.dump(
-            libc::RTM_GETNEIGH,
-            libc::NLM_F_DUMP,
-            |out| emit(wanted, out),
-            |_, body| {
-                if let Ok(message) = NeighbourMessage::parse(body) {
-                    each(&message);
-                }
-            },
-        )
     }
 }
 
@@ -88,82 +62,71 @@ impl Batch {
     ///
     /// It sends and receives in the socket's namespace, even if it is created in another one.
     pub(crate) fn add_tunnel(&mut self, name: &str, overlay: &Overlay, mtu: Option<u32>, born_in: Option<&dyn AsFd>) {
-        let local = match overlay.local {
-            IpAddr::V4(address) => InfoVxlan::Local(address),
-            IpAddr::V6(address) => InfoVxlan::Local6(address),
-        };
-        let mut data = vec![
-            InfoVxlan::Id(overlay.vni),
-            local,
-            InfoVxlan::Port(overlay.port),
-            InfoVxlan::Learning(false),
-            InfoVxlan::Proxy(true),
-        ];
-        if overlay.local.is_ipv4() {
-            data.push(InfoVxlan::UDPCsum(false));
+        let mut body = named(name);
+        put_kind(&mut body, "vxlan", &|a| {
+            a.ne32(IFLA_VXLAN_ID, overlay.vni);
+            a.address(if overlay.local.is_ipv6() { IFLA_VXLAN_LOCAL6 } else { IFLA_VXLAN_LOCAL }, overlay.local);
+            // Unlike the identifier, the port is in network byte order.
+            a.bytes(IFLA_VXLAN_PORT, &overlay.port.to_be_bytes());
+            a.switch(IFLA_VXLAN_LEARNING, false).switch(IFLA_VXLAN_PROXY, true);
+            if overlay.local.is_ipv4() {
+                a.switch(IFLA_VXLAN_UDP_CSUM, false);
+            }
+            if born_in.is_some() {
+                // The encrypted tunnel that carries its packets already has a better checksum.
+                a.switch(IFLA_VXLAN_UDP_ZERO_CSUM6_TX, true).switch(IFLA_VXLAN_UDP_ZERO_CSUM6_RX, true);
+            }
+        });
+        if let Some(namespace) = born_in {
+            put_namespace(&mut body, namespace.as_fd());
         }
-        if born_in.is_some() {
-            // The encrypted tunnel that carries its packets already has a better checksum.
-            data.extend([InfoVxlan::UDPZeroCsumTX(true), InfoVxlan::UDPZeroCsumRX(true)]);
-        }
-        let mut message = LinkMessage::default();
-        message.attributes = vec![
-            LinkAttribute::IfName(name.to_owned()),
-            LinkAttribute::LinkInfo(vec![Info::Kind(InfoKind::Vxlan), Info::Data(InfoData::Vxlan(data))]),
-        ];
-        message.attributes.extend(born_in.map(|namespace| LinkAttribute::NetNsFd(namespace.as_fd().as_raw_fd())));
-        message.attributes.extend(mtu.map(LinkAttribute::Mtu));
-        self.push(libc::RTM_NEWLINK, libc::NLM_F_CREATE | libc::NLM_F_EXCL, |out| emit(&message, out));
+        put_mtu(&mut body, mtu);
+        self.request(libc::RTM_NEWLINK, CREATE, &body);
     }
 
     /// Makes packets to this link address go through the tunnel to `machine`.
     pub(crate) fn set_forward(&mut self, tunnel: u32, mac: MacAddress, machine: IpAddr) {
-        let message = forward(tunnel, mac, machine);
-        self.push(libc::RTM_NEWNEIGH, REPLACE, |out| emit(&message, out));
+        self.request(libc::RTM_NEWNEIGH, REPLACE, &forward(tunnel, mac, machine));
     }
 
     pub(crate) fn delete_forward(&mut self, tunnel: u32, mac: MacAddress, machine: IpAddr) {
-        let message = forward(tunnel, mac, machine);
-        self.push(libc::RTM_DELNEIGH, 0, |out| emit(&message, out));
+        self.request(libc::RTM_DELNEIGH, 0, &forward(tunnel, mac, machine));
     }
 
     /// Sets a neighbour's link address permanently, so that no ARP request is needed.
     pub(crate) fn set_neighbour(&mut self, link: u32, address: IpAddr, mac: MacAddress) {
-        let message = neighbour(link, address, mac);
-        self.push(libc::RTM_NEWNEIGH, REPLACE, |out| emit(&message, out));
+        self.request(libc::RTM_NEWNEIGH, REPLACE, &neighbour(link, address, mac));
     }
 
     pub(crate) fn delete_neighbour(&mut self, link: u32, address: IpAddr, mac: MacAddress) {
-        let message = neighbour(link, address, mac);
-        self.push(libc::RTM_DELNEIGH, 0, |out| emit(&message, out));
+        self.request(libc::RTM_DELNEIGH, 0, &neighbour(link, address, mac));
     }
 }
 
-fn forward(tunnel: u32, mac: MacAddress, machine: IpAddr) -> NeighbourMessage {
-    let mut message = neighbour(tunnel, machine, mac);
-    message.header.family = AddressFamily::Bridge;
-    message.header.flags = NeighbourFlags::Own;
-    message
+/// Returns a `struct ndmsg`.
+fn header(family: u8, link: u32, state: u16, flags: u8) -> Vec<u8> {
+    let state = state.to_ne_bytes();
+    [[family, 0, 0, 0], link.to_ne_bytes(), [state[0], state[1], flags, 0]].concat()
 }
 
-fn neighbour(link: u32, address: IpAddr, mac: MacAddress) -> NeighbourMessage {
-    let mut message = NeighbourMessage::default();
-    message.header.family = if address.is_ipv6() { AddressFamily::Inet6 } else { AddressFamily::Inet };
-    message.header.ifindex = link;
-    message.header.state = NeighbourState::Permanent;
-    message.attributes =
-        vec![NeighbourAttribute::Destination(address.into()), NeighbourAttribute::LinkLayerAddress(mac.0.to_vec())];
-    message
+fn forward(tunnel: u32, mac: MacAddress, machine: IpAddr) -> Vec<u8> {
+    let mut body = header(BRIDGE, tunnel, libc::NUD_PERMANENT, libc::NTF_SELF);
+    Attributes(&mut body).address(libc::NDA_DST, machine).bytes(libc::NDA_LLADDR, &mac.0);
+    body
 }
 
-fn link_address(message: &NeighbourMessage) -> Option<MacAddress> {
-    message.attributes.iter().find_map(|a| match a {
-        NeighbourAttribute::LinkLayerAddress(bytes) => bytes.as_slice().try_into().ok().map(MacAddress),
-        _ => None,
+fn neighbour(link: u32, address: IpAddr, mac: MacAddress) -> Vec<u8> {
+    let mut body = header(family(address.is_ipv6()), link, libc::NUD_PERMANENT, 0);
+    Attributes(&mut body).address(libc::NDA_DST, address).bytes(libc::NDA_LLADDR, &mac.0);
+    body
+}
+
+pub(super) fn parse(body: &[u8]) -> Option<Entry> {
+    let (header, rest) = body.split_first_chunk::<HEADER>()?;
+    Some(Entry {
+        link: read_ne32(&header[4..8])?,
+        permanent: header[8..10] == libc::NUD_PERMANENT.to_ne_bytes(),
+        address: read_address(find(rest, libc::NDA_DST)?)?,
+        mac: MacAddress(find(rest, libc::NDA_LLADDR)?.try_into().ok()?),
     })
-}
-
-fn address(bytes: &[u8]) -> Option<IpAddr> {
-    let v4 = <[u8; 4]>::try_from(bytes).ok().map(IpAddr::from);
-    v4.or_else(|| <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from))
 }

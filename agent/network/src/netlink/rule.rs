@@ -2,14 +2,26 @@
 
 use std::net::IpAddr;
 
-use netlink_packet_core::Parseable;
-use netlink_packet_route::AddressFamily;
-use netlink_packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType};
-use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
-
-use super::link::{Rtnl, emit};
+use super::attributes::{Attributes, find, read_ne32};
+use super::route;
+use super::rtnl::{CREATE, REPLACE, Rtnl, family};
 use super::socket::{Batch, Refusal};
 use crate::subnet::Subnet;
+
+/// The size of `struct fib_rule_hdr`.
+const HEADER: usize = 12;
+
+// From linux/fib_rules.h.
+const FRA_DST: u16 = 1;
+const FRA_SRC: u16 = 2;
+const FRA_IIFNAME: u16 = 3;
+const FRA_PRIORITY: u16 = 6;
+const FRA_FWMARK: u16 = 10;
+const FRA_SUPPRESS_PREFIXLEN: u16 = 14;
+const FRA_TABLE: u16 = 15;
+const FRA_PROTOCOL: u16 = 21;
+const FR_ACT_UNSPEC: u8 = 0;
+const FR_ACT_TO_TBL: u8 = 1;
 
 /// A rule that selects the routing table for some packets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,33 +47,14 @@ pub(crate) enum Matches {
 }
 
 /// The kernel's main table.
-pub(crate) const MAIN: u32 = RouteHeader::RT_TABLE_MAIN as u32;
-
-fn family(address: IpAddr) -> AddressFamily {
-    if address.is_ipv6() { AddressFamily::Inet6 } else { AddressFamily::Inet }
-}
+pub(crate) const MAIN: u32 = libc::RT_TABLE_MAIN as u32;
 
 impl Rtnl {
     /// Returns the marks of one family's rules at this priority.
     pub(crate) fn marked_rules(&mut self, v6: bool, priority: u32) -> Result<Vec<u32>, Refusal> {
-        let mut wanted = RuleMessage::default();
-        wanted.header.family = if v6 { AddressFamily::Inet6 } else { AddressFamily::Inet };
         let mut marks = Vec::new();
-        self.0.dump(
-            libc::RTM_GETRULE,
-            libc::NLM_F_DUMP,
-            |out| emit(&wanted, out),
-            |_, body| {
-                let Ok(rule) = RuleMessage::parse(body) else { return };
-                if !rule.attributes.contains(&RuleAttribute::Priority(priority)) {
-                    return;
-                }
-                marks.extend(rule.attributes.iter().find_map(|attribute| match attribute {
-                    RuleAttribute::FwMark(mark) => Some(*mark),
-                    _ => None,
-                }));
-            },
-        )?;
+        let wanted = header(v6, 0, 0, FR_ACT_UNSPEC);
+        self.query(libc::RTM_GETRULE, libc::NLM_F_DUMP, &wanted, &mut |body| marks.extend(mark_at(body, priority)))?;
         Ok(marks)
     }
 }
@@ -69,80 +62,73 @@ impl Rtnl {
 impl Batch {
     /// Adds a rule; the kernel rejects one that already exists with `EEXIST`.
     pub(crate) fn add_rule(&mut self, rule: &RoutingRule) {
-        let mut message = rule_message(rule);
+        let mut body = rule_message(rule);
         // Network managers remove rules that they do not know, but leave the kernel's alone.
-        message.attributes.push(RuleAttribute::Protocol(RouteProtocol::Kernel));
-        self.push(libc::RTM_NEWRULE, libc::NLM_F_CREATE | libc::NLM_F_EXCL, |out| emit(&message, out));
+        Attributes(&mut body).bytes(FRA_PROTOCOL, &[libc::RTPROT_KERNEL]);
+        self.request(libc::RTM_NEWRULE, CREATE, &body);
     }
 
     pub(crate) fn delete_rule(&mut self, rule: &RoutingRule) {
-        let message = rule_message(rule);
-        self.push(libc::RTM_DELRULE, 0, |out| emit(&message, out));
+        self.request(libc::RTM_DELRULE, 0, &rule_message(rule));
     }
 
     /// Sets the default route of a table other than the main one.
     pub(crate) fn set_table_route(&mut self, table: u32, index: u32, gateway: IpAddr) {
-        let mut message = table_route(table, index, gateway);
         // As for rules: network managers leave the kernel's alone.
-        message.header.protocol = RouteProtocol::Kernel;
-        self.push(libc::RTM_NEWROUTE, libc::NLM_F_CREATE | libc::NLM_F_REPLACE, |out| emit(&message, out));
+        self.request(libc::RTM_NEWROUTE, REPLACE, &table_route(table, index, gateway, libc::RTPROT_KERNEL));
     }
 
     /// Makes all IPv4 addresses local in a table.
     pub(crate) fn set_local_table(&mut self, table: u32) {
         /// The loopback interface is the first of every namespace.
         const LOOPBACK: u32 = 1;
-        let mut message = RouteMessage::default();
-        message.header.address_family = AddressFamily::Inet;
-        message.header.protocol = RouteProtocol::Boot;
-        message.header.scope = RouteScope::Host;
-        message.header.kind = RouteType::Local;
-        message.attributes = vec![RouteAttribute::Table(table), RouteAttribute::Oif(LOOPBACK)];
-        self.push(libc::RTM_NEWROUTE, libc::NLM_F_CREATE | libc::NLM_F_REPLACE, |out| emit(&message, out));
+        let mut body = route::header(false, 0, libc::RT_TABLE_UNSPEC, libc::RTPROT_BOOT, libc::RTN_LOCAL);
+        Attributes(&mut body).ne32(libc::RTA_TABLE, table).ne32(libc::RTA_OIF, LOOPBACK);
+        self.request(libc::RTM_NEWROUTE, REPLACE, &body);
     }
 
     pub(crate) fn delete_table_route(&mut self, table: u32, index: u32, gateway: IpAddr) {
-        let message = table_route(table, index, gateway);
-        self.push(libc::RTM_DELROUTE, 0, |out| emit(&message, out));
+        // An unspecified protocol matches any.
+        self.request(libc::RTM_DELROUTE, 0, &table_route(table, index, gateway, libc::RTPROT_UNSPEC));
     }
 }
 
-fn rule_message(rule: &RoutingRule) -> RuleMessage {
-    let mut message = RuleMessage::default();
-    message.header.family = AddressFamily::Inet;
-    message.header.action = RuleAction::ToTable;
-    message.attributes = vec![RuleAttribute::Priority(rule.priority), RuleAttribute::Table(rule.table)];
-    match rule.matches {
-        Matches::To(subnet) => {
-            message.header.family = family(subnet.base());
-            message.header.dst_len = subnet.prefix();
-            message.attributes.push(RuleAttribute::Destination(subnet.base()));
-        }
+/// Returns a `struct fib_rule_hdr`. Its table has only eight bits, so we leave it empty and use `FRA_TABLE`.
+fn header(v6: bool, destination_prefix: u8, source_prefix: u8, action: u8) -> Vec<u8> {
+    vec![family(v6), destination_prefix, source_prefix, 0, 0, 0, 0, action, 0, 0, 0, 0]
+}
+
+fn rule_message(rule: &RoutingRule) -> Vec<u8> {
+    let mut body = match rule.matches {
+        Matches::To(subnet) => header(subnet.is_ipv6(), subnet.prefix(), 0, FR_ACT_TO_TBL),
         Matches::From(address) | Matches::FromPrecisely(address) => {
-            message.header.family = family(address);
-            message.header.src_len = if address.is_ipv6() { 128 } else { 32 };
-            message.attributes.push(RuleAttribute::Source(address));
+            header(address.is_ipv6(), 0, if address.is_ipv6() { 128 } else { 32 }, FR_ACT_TO_TBL)
         }
-        Matches::Mark { v6, mark, ref link } => {
-            message.header.family = if v6 { AddressFamily::Inet6 } else { AddressFamily::Inet };
-            message.attributes.push(RuleAttribute::FwMark(mark));
-            message.attributes.extend(link.clone().map(RuleAttribute::Iifname));
-        }
-    }
-    if matches!(rule.matches, Matches::FromPrecisely(_)) {
-        message.attributes.push(RuleAttribute::SuppressPrefixLen(0));
-    }
-    message
+        Matches::Mark { v6, .. } => header(v6, 0, 0, FR_ACT_TO_TBL),
+    };
+    let mut a = Attributes(&mut body);
+    a.ne32(FRA_PRIORITY, rule.priority).ne32(FRA_TABLE, rule.table);
+    match &rule.matches {
+        Matches::To(subnet) => a.address(FRA_DST, subnet.base()),
+        Matches::From(address) => a.address(FRA_SRC, *address),
+        Matches::FromPrecisely(address) => a.address(FRA_SRC, *address).ne32(FRA_SUPPRESS_PREFIXLEN, 0),
+        Matches::Mark { mark, link: None, .. } => a.ne32(FRA_FWMARK, *mark),
+        Matches::Mark { mark, link: Some(link), .. } => a.ne32(FRA_FWMARK, *mark).text(FRA_IIFNAME, link),
+    };
+    body
 }
 
-fn table_route(table: u32, index: u32, gateway: IpAddr) -> RouteMessage {
-    let mut message = RouteMessage::default();
-    message.header.address_family = family(gateway);
-    // Matches any protocol when a route is deleted.
-    message.header.protocol = RouteProtocol::Unspec;
-    message.header.scope = RouteScope::Universe;
-    message.header.kind = RouteType::Unicast;
-    message.attributes =
-        vec![RouteAttribute::Table(table), RouteAttribute::Gateway(gateway.into()), RouteAttribute::Oif(index)];
-    message
+fn table_route(table: u32, index: u32, gateway: IpAddr, protocol: u8) -> Vec<u8> {
+    let mut body = route::header(gateway.is_ipv6(), 0, libc::RT_TABLE_UNSPEC, protocol, libc::RTN_UNICAST);
+    Attributes(&mut body).ne32(libc::RTA_TABLE, table).address(libc::RTA_GATEWAY, gateway).ne32(libc::RTA_OIF, index);
+    body
+}
+
+/// Returns the mark of the rule in `body`, if it has one and is at this priority.
+pub(super) fn mark_at(body: &[u8], priority: u32) -> Option<u32> {
+    let rest = body.get(HEADER..)?;
+    if read_ne32(find(rest, FRA_PRIORITY)?)? != priority {
+        return None;
+    }
+    read_ne32(find(rest, FRA_FWMARK)?)
 }

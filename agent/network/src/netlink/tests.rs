@@ -1,0 +1,175 @@
+//! Sends routing requests to the real kernel, each test in a new network namespace, and parses damaged replies.
+
+use std::net::IpAddr;
+
+use nix::errno::Errno;
+
+use super::attributes::Attributes;
+use super::{Batch, Matches, RoutingRule, Rtnl, address, link, neighbour, route, rule};
+use crate::mac::MacAddress;
+use crate::model::Overlay;
+use crate::netns;
+
+const MAC: MacAddress = MacAddress([2, 0, 0, 0, 0, 7]);
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().unwrap()
+}
+
+fn in_namespace(test: fn(&mut Rtnl)) {
+    netns::create(|| Rtnl::open().map(|mut rtnl| test(&mut rtnl))).unwrap();
+}
+
+fn send(rtnl: &mut Rtnl, requests: impl FnOnce(&mut Batch)) -> Result<(), Errno> {
+    let mut batch = Batch::default();
+    requests(&mut batch);
+    rtnl.send(batch).map_err(|(_, refusal)| refusal.errno)
+}
+
+/// Creates a bridge that is up and has an address of each family, and returns its index.
+fn bridge(rtnl: &mut Rtnl) -> u32 {
+    send(rtnl, |b| b.add_bridge("br0", MAC, Some(1400))).unwrap();
+    let index = rtnl.link("br0").unwrap().unwrap().index;
+    send(rtnl, |b| {
+        b.set_up("br0");
+        b.add_address(index, ip("10.1.2.3"), 24);
+        b.add_address(index, ip("fd00::3"), 64);
+    })
+    .unwrap();
+    index
+}
+
+#[test]
+fn links_are_read_as_they_were_set() {
+    in_namespace(|rtnl| {
+        let index = bridge(rtnl);
+        let found = rtnl.link_at(index).unwrap().unwrap();
+        assert_eq!((&*found.name, found.mtu, found.mac, found.up, found.bridge), ("br0", 1400, Some(MAC), true, true));
+        send(rtnl, |b| {
+            b.add_wire("one", "two");
+            b.set_master("one", index);
+            b.set_port("one", true, true);
+            b.set_alias("one", "web");
+        })
+        .unwrap();
+        let port = rtnl.link("one").unwrap().unwrap();
+        assert_eq!(
+            (port.master, port.alias.as_deref(), port.up, port.bridge),
+            (Some(index), Some("web"), false, false)
+        );
+        assert!(rtnl.links().unwrap().contains(&port));
+        send(rtnl, |b| b.delete_link("two")).unwrap();
+        assert_eq!(rtnl.link("one").unwrap(), None);
+    });
+}
+
+#[test]
+fn addresses_and_routes_are_read_as_they_were_set() {
+    in_namespace(|rtnl| {
+        let index = bridge(rtnl);
+        send(rtnl, |b| {
+            b.set_default_route(index, ip("10.1.2.1"));
+            b.set_link_route(index, "fd01::".parse().unwrap(), 48);
+            b.delete_address(index, ip("fd00::3"), 64);
+        })
+        .unwrap();
+        let addresses = rtnl.addresses().unwrap();
+        assert!(addresses.contains(&(index, ip("10.1.2.3"), 24)), "{addresses:?}");
+        assert!(!addresses.contains(&(index, ip("fd00::3"), 64)), "{addresses:?}");
+        let routes = rtnl.routes().unwrap();
+        for subnet in ["10.1.2.0/24", "fd01::/48"] {
+            let route = route::HostRoute { destination: subnet.parse().unwrap(), interface: index };
+            assert!(routes.contains(&route), "{routes:?}");
+        }
+    });
+}
+
+#[test]
+fn tables_above_255_keep_their_number() {
+    const TABLE: u32 = 0x1_0007;
+    in_namespace(|rtnl| {
+        let (index, gateway) = (bridge(rtnl), ip("10.1.2.1"));
+        let rule =
+            |table| RoutingRule { priority: 90, table, matches: Matches::Mark { v6: false, mark: 0x1234, link: None } };
+        send(rtnl, |b| {
+            b.add_rule(&rule(TABLE));
+            b.set_table_route(TABLE, index, gateway);
+        })
+        .unwrap();
+        assert_eq!(rtnl.marked_rules(false, 90).unwrap(), [0x1234]);
+        assert!(rtnl.marked_rules(false, 91).unwrap().is_empty());
+        assert_eq!(send(rtnl, |b| b.delete_rule(&rule(7))), Err(Errno::ENOENT));
+        assert_eq!(send(rtnl, |b| b.delete_table_route(7, index, gateway)), Err(Errno::ESRCH));
+        assert_eq!(send(rtnl, |b| b.delete_rule(&rule(TABLE))), Ok(()));
+        assert_eq!(send(rtnl, |b| b.delete_table_route(TABLE, index, gateway)), Ok(()));
+    });
+}
+
+#[test]
+fn a_tunnel_listens_on_its_port_and_keeps_its_entries() {
+    in_namespace(|rtnl| {
+        let overlay = Overlay { vni: 4097, port: 4789, local: ip("10.0.0.1"), mesh: false };
+        send(rtnl, |b| {
+            b.add_tunnel("vx0", &overlay, None, None);
+            b.set_up("vx0");
+        })
+        .unwrap();
+        let taken = std::net::UdpSocket::bind(("0.0.0.0", overlay.port)).unwrap_err();
+        assert_eq!(taken.kind(), std::io::ErrorKind::AddrInUse);
+        let index = rtnl.link("vx0").unwrap().unwrap().index;
+        send(rtnl, |b| {
+            b.set_forward(index, MAC, ip("10.0.0.2"));
+            b.set_neighbour(index, ip("10.1.0.2"), MAC);
+            b.set_neighbour(index, ip("fd00::2"), MAC);
+        })
+        .unwrap();
+        assert_eq!(rtnl.forwards(index).unwrap(), [(MAC, ip("10.0.0.2"))]);
+        assert_eq!(rtnl.neighbours(index).unwrap(), [(ip("10.1.0.2"), MAC), (ip("fd00::2"), MAC)]);
+    });
+}
+
+#[test]
+fn truncated_replies_are_skipped() {
+    type Parses = fn(&[u8]) -> bool;
+    in_namespace(|rtnl| {
+        let index = bridge(rtnl);
+        send(rtnl, |b| {
+            b.set_neighbour(index, ip("10.1.2.4"), MAC);
+            b.add_rule(&RoutingRule {
+                priority: 90,
+                table: 7,
+                matches: Matches::Mark { v6: false, mark: 1, link: None },
+            });
+        })
+        .unwrap();
+        let parsers: [(u16, usize, Parses); 5] = [
+            (libc::RTM_GETLINK, 16, |body| link::parse(body).is_some()),
+            (libc::RTM_GETADDR, 8, |body| address::parse(body).is_some()),
+            (libc::RTM_GETROUTE, 12, |body| route::host_route(body).is_some()),
+            (libc::RTM_GETRULE, 12, |body| rule::mark_at(body, 90).is_some()),
+            (libc::RTM_GETNEIGH, 12, |body| neighbour::parse(body).is_some()),
+        ];
+        for (kind, header, parses) in parsers {
+            let mut complete = 0;
+            rtnl.query(kind, libc::NLM_F_DUMP, &vec![0; header], &mut |body| {
+                complete += usize::from(parses(body));
+                for length in 0..body.len() {
+                    assert!(!parses(&body[..length]) || length >= header, "request {kind}, {length} bytes");
+                }
+            })
+            .unwrap();
+            assert!(complete > 0, "request {kind}");
+        }
+    });
+}
+
+#[test]
+fn unknown_attributes_are_ignored_and_malformed_values_are_rejected() {
+    let mut body = link::named("br0");
+    Attributes(&mut body).bytes(0x3000, &[1, 2, 3]);
+    // This sets `NLA_F_NESTED`, which the kernel may or may not do.
+    link::put_kind(&mut body, "bridge", &|_| {});
+    assert!(link::parse(&body).is_some_and(|link| link.name == "br0" && link.bridge));
+    Attributes(&mut body).ne16(libc::IFLA_MTU, 1500);
+    assert_eq!(link::parse(&body), None);
+}
