@@ -15,8 +15,9 @@ fn check(builder: Builder, sources: &str, files: &[&str], generated: &str) -> Re
     let mut renewed = Vec::new();
     for entry in fs::read_dir(out.path())? {
         let entry = entry?;
-        let (code, file) = (fs::read(entry.path())?, root.join(generated).join(entry.file_name()));
-        if fs::read(&file).ok().as_ref() != Some(&code) {
+        let code = fs::read_to_string(entry.path())?.replace("#[async_trait]", "#[hoist_toolbox::boxed]");
+        let file = root.join(generated).join(entry.file_name());
+        if fs::read_to_string(&file).ok().as_ref() != Some(&code) {
             fs::write(&file, code)?;
             renewed.push(file);
         }

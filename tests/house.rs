@@ -12,7 +12,8 @@ const TOOLBOX: &str = "hoist-toolbox";
 
 /// Hoist's crates, each with the other crates of Hoist that it may import. Imports only go from upper to lower layers.
 const HOUSE: &[(&str, &[&str])] = &[
-    (TOOLBOX, &[]),
+    ("hoist-boxed", &[]),
+    (TOOLBOX, &["hoist-boxed"]),
     ("hoist-proto", &[]),
     ("hoist-oci", &["hoist-proto"]),
     ("hoist-compose", &["hoist-proto"]),
@@ -293,6 +294,9 @@ const COSTLY: &[(&str, &str, &[&str])] = &[
     ("tokio::spawn(", "hoist_toolbox::task", &[]),
     ("tokio::task::spawn_blocking(", "hoist_toolbox::task", &["toolbox/"]),
     (".sort_by", "hoist_toolbox::Order", &["toolbox/", "manager/", "agent/device/choice/", "template/"]),
+    ("BTreeMap", "hoist_toolbox::SortedMap", &["toolbox/"]),
+    ("BTreeSet", "hoist_toolbox::SortedSet", &["toolbox/"]),
+    ("async_trait]", "hoist_toolbox::boxed", &[]),
     ("axum::serve(", "hoist_api::pages", &["api/src/pages.rs"]),
     (".serve_with_incoming", "hoist_link::grpc", &["link/src/grpc.rs"]),
     (".connect_with_connector", "hoist_link::grpc", &["link/src/grpc.rs"]),

@@ -10,7 +10,7 @@ use hoist_proto::{
 use crate::{Connection, NetworkChanges, task::Containers};
 
 /// The machine that an agent runs on. The engine implements it, and the simulation, whose containers have no processes.
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 pub trait Machine: Containers {
     /// Called when the agent has loaded its assignments, before it looks for a manager.
     async fn agent_started(&self) {}

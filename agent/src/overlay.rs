@@ -1,15 +1,12 @@
 //! The members of this node's overlay networks, as reported by the dispatcher.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::net::IpAddr;
 
 use hoist_proto::{
     id::{NetworkId, NodeId, TaskId},
     spec::{NetworkMember, Node, VirtualService},
 };
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, SortedSet, json};
 use serde::{Deserialize, Serialize};
 
 /// Everything that was reported. It is stored on disk, so that a daemon that starts while no manager is reachable knows
@@ -19,15 +16,15 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Overlays {
     /// The address where the node's own tunnels end.
     pub(crate) data_path: Option<IpAddr>,
-    members: BTreeMap<String, NetworkMember>,
-    services: BTreeMap<String, VirtualService>,
+    members: SortedMap<String, NetworkMember>,
+    services: SortedMap<String, VirtualService>,
 }
 
 /// The changes of the cluster's networks in one message.
 #[derive(Debug, Default)]
 pub struct NetworkChanges {
-    pub(crate) of: BTreeMap<NetworkId, NetworkChange>,
-    seen: BTreeSet<String>,
+    pub(crate) of: SortedMap<NetworkId, NetworkChange>,
+    seen: SortedSet<String>,
 }
 
 #[derive(Debug, Default)]

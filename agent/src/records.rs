@@ -2,7 +2,6 @@
 //! they need.
 
 use std::{
-    collections::BTreeMap,
     net::IpAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -11,6 +10,7 @@ use hoist_proto::{
     id::{ConfigId, NetworkId, NodeId, SecretId, TaskId, VolumeId},
     spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task},
 };
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use crate::overlay::Overlays;
@@ -30,8 +30,8 @@ struct Inner {
 #[derive(Default)]
 pub(crate) struct Known {
     pub(crate) assigned: Assigned,
-    pub(crate) secrets: BTreeMap<SecretId, Secret>,
-    pub(crate) configs: BTreeMap<ConfigId, Config>,
+    pub(crate) secrets: SortedMap<SecretId, Secret>,
+    pub(crate) configs: SortedMap<ConfigId, Config>,
 }
 
 /// The assignments as saved on disk, which include no secrets.
@@ -41,9 +41,9 @@ pub(crate) struct Assigned {
     pub(crate) format: u32,
     /// The cluster that assigned these tasks.
     pub(crate) cluster: Option<String>,
-    pub(crate) tasks: BTreeMap<TaskId, Task>,
-    pub(crate) networks: BTreeMap<NetworkId, ClusterNetwork>,
-    pub(crate) volumes: BTreeMap<VolumeId, ClusterVolume>,
+    pub(crate) tasks: SortedMap<TaskId, Task>,
+    pub(crate) networks: SortedMap<NetworkId, ClusterNetwork>,
+    pub(crate) volumes: SortedMap<VolumeId, ClusterVolume>,
     pub(crate) overlays: Overlays,
 }
 

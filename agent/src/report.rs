@@ -2,7 +2,6 @@
 //! status of each task is kept.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -12,6 +11,7 @@ use hoist_proto::{
     spec::{TaskState, TaskStatus},
     wire::{TaskStatusUpdate, UpdateTaskStatusRequest, dispatcher_client::DispatcherClient},
 };
+use hoist_toolbox::SortedMap;
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -40,8 +40,8 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct State {
-    known: BTreeMap<TaskId, TaskStatus>,
-    untold: BTreeMap<TaskId, TaskStatus>,
+    known: SortedMap<TaskId, TaskStatus>,
+    untold: SortedMap<TaskId, TaskStatus>,
 }
 
 impl Reports {
@@ -69,7 +69,7 @@ impl Reports {
     }
 
     /// Waits for statuses to report, and takes them.
-    async fn next(&self) -> BTreeMap<TaskId, TaskStatus> {
+    async fn next(&self) -> SortedMap<TaskId, TaskStatus> {
         while self.state().untold.is_empty() {
             self.inner.news.notified().await;
         }

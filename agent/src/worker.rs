@@ -1,7 +1,7 @@
 //! The node's assignments: receives them, and runs a loop for each task.
 
 use std::{
-    collections::{BTreeSet, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     ops::Bound,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -19,9 +19,8 @@ use hoist_proto::{
         assignment_change::{Action, Item},
     },
 };
-use hoist_toolbox::Gather;
-use hoist_toolbox::json;
 use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{SortedSet, json};
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -59,7 +58,7 @@ pub(crate) struct Inner {
 struct Tasks {
     running: HashMap<TaskId, Running>,
     /// The assigned tasks, sorted by their container's name; the latest is last.
-    by_name: BTreeSet<ByName>,
+    by_name: SortedSet<ByName>,
 }
 
 /// The service, the container's name, the time of creation in nanoseconds, and the task.
@@ -109,7 +108,7 @@ impl Worker {
                 let running = worker.spawn(task.clone());
                 tasks.running.insert(id.clone(), running);
             }
-            tasks.by_name = known.assigned.tasks.values().map(by_name).into_set();
+            tasks.by_name = known.assigned.tasks.values().map(by_name).collect();
         }
         worker
     }

@@ -1,9 +1,8 @@
 //! The table of the API's routes: which handler answers a path, and on which node.
 
-use std::collections::BTreeMap;
-
 use axum::{Router, extract::DefaultBodyLimit, middleware, routing::MethodRouter};
 use hoist_proto::spec::{Config, Secret};
+use hoist_toolbox::SortedMap;
 
 use super::{
     State, buildkit,
@@ -236,7 +235,7 @@ impl Route {
 
 /// Returns a router with the whole API.
 pub fn router(state: State) -> Router {
-    let mut places = BTreeMap::<Place, Router<State>>::new();
+    let mut places = SortedMap::<Place, Router<State>>::new();
     for route in ROUTES {
         let routes = places.remove(&route.place).unwrap_or_default();
         places.insert(route.place, routes.route(route.path, (route.methods)()));
@@ -271,6 +270,8 @@ async fn not_found() -> ApiError {
 
 #[cfg(test)]
 mod tests {
+    use hoist_toolbox::SortedSet;
+
     use super::*;
 
     #[test]
@@ -287,7 +288,7 @@ mod tests {
 
     #[test]
     fn a_path_is_in_the_table_once() {
-        let mut seen = std::collections::BTreeSet::new();
+        let mut seen = SortedSet::new();
         let twice: Vec<&str> = ROUTES.iter().map(|route| route.path).filter(|path| !seen.insert(*path)).collect();
         assert!(twice.is_empty(), "{twice:?}: duplicate paths: only the first is ever found");
     }

@@ -6,7 +6,6 @@ mod file;
 mod helper;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     path::Path,
     sync::{Mutex, PoisonError},
 };
@@ -15,8 +14,7 @@ use base64::{
     Engine,
     engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE},
 };
-use hoist_toolbox::Gather;
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, SortedSet, json};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -34,12 +32,12 @@ const VARIABLE: &str = "DOCKER_AUTH_CONFIG";
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Config {
-    auths: BTreeMap<String, Entry>,
+    auths: SortedMap<String, Entry>,
     creds_store: Option<String>,
-    cred_helpers: BTreeMap<String, String>,
+    cred_helpers: SortedMap<String, String>,
     /// The credentials from [`VARIABLE`].
     #[serde(skip)]
-    variable: BTreeMap<String, Entry>,
+    variable: SortedMap<String, Entry>,
     /// The whole file, so that its other settings are preserved.
     #[serde(skip)]
     whole: Map<String, Value>,
@@ -123,7 +121,7 @@ fn host(key: &str) -> &str {
     key.split('/').next().unwrap_or_default()
 }
 
-fn entry<'e>(entries: &'e BTreeMap<String, Entry>, registry: &str) -> Option<&'e Entry> {
+fn entry<'e>(entries: &'e SortedMap<String, Entry>, registry: &str) -> Option<&'e Entry> {
     let similar = || entries.iter().find(|(key, _)| host(key) == host(registry)).map(|(_, entry)| entry);
     entries.get(registry).or_else(similar)
 }
@@ -203,14 +201,14 @@ impl Config {
 }
 
 /// Returns the credentials from [`VARIABLE`].
-fn variable_entries(text: &str) -> Result<BTreeMap<String, Entry>, Failure> {
+fn variable_entries(text: &str) -> Result<SortedMap<String, Entry>, Failure> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Auths {
-        auths: BTreeMap<String, Entry>,
+        auths: SortedMap<String, Entry>,
     }
     if text.trim().is_empty() {
-        return Ok(BTreeMap::new());
+        return Ok(SortedMap::new());
     }
     let auths: Auths = hoist_docker::json::parse(text.as_bytes()).map_err(|err| {
         Failure::new(format!("the variable {VARIABLE}: {}", err.message))
@@ -248,9 +246,9 @@ pub fn header_for(cx: &Context, image: &str) -> Result<Option<String>, Failure> 
 /// Returns the contents of a `config.json` with the credentials for all registries, for use without their helpers.
 pub fn all(cx: &Context) -> Result<String, Failure> {
     let config = Config::load(&cx.config_dir)?;
-    let registries: BTreeSet<&String> =
-        config.auths.keys().chain(config.cred_helpers.keys()).chain(config.variable.keys()).into_set();
-    let mut auths = BTreeMap::new();
+    let registries: SortedSet<&String> =
+        config.auths.keys().chain(config.cred_helpers.keys()).chain(config.variable.keys()).collect();
+    let mut auths = SortedMap::new();
     for registry in registries {
         let Some(found) = for_registry(cx, registry)? else { continue };
         auths.insert(registry, Entry::of(&found));
@@ -260,7 +258,7 @@ pub fn all(cx: &Context) -> Result<String, Failure> {
 
 /// Prints the reason why there is no login for a registry, only once per command.
 fn warn(printer: Printer, registry: &str, failure: &Failure) {
-    static SAID: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    static SAID: Mutex<SortedSet<String>> = Mutex::new(SortedSet::new());
     let text = without_login(registry, failure);
     if SAID.lock().unwrap_or_else(PoisonError::into_inner).insert(text.clone()) {
         printer.warn(text);

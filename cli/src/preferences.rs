@@ -1,7 +1,8 @@
 //! The settings in Docker's `config.json` that apply to commands: formats, detach keys, headers, proxies and filters.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
+use hoist_toolbox::SortedMap;
 use serde::Deserialize;
 
 use super::{
@@ -41,9 +42,9 @@ pub struct Preferences {
     config_format: String,
     detach_keys: String,
     #[serde(rename = "HttpHeaders")]
-    http_headers: BTreeMap<String, String>,
+    http_headers: SortedMap<String, String>,
     prune_filters: Vec<String>,
-    proxies: BTreeMap<String, Proxies>,
+    proxies: SortedMap<String, Proxies>,
 }
 
 /// The proxies of one daemon's containers and builds.

@@ -63,7 +63,7 @@ impl Service {
     }
 }
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl tunnel_server::Tunnel for Service {
     type OpenStream = Pin<Box<dyn Stream<Item = Result<TunnelBytes, Status>> + Send>>;
     type ImagesStream = Self::OpenStream;

@@ -4,13 +4,13 @@
 //! more than a small share of the time.
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{HashMap, VecDeque},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use hoist_engine::{ListOptions, Stats};
-use hoist_toolbox::blocking;
+use hoist_toolbox::{SortedMap, blocking};
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{app::App, chart::Spans};
@@ -103,7 +103,7 @@ struct Counters {
 struct Data {
     containers: HashMap<String, (Option<Counters>, Track<Use>)>,
     machine: (Option<Counters>, Track<Use>),
-    gpus: BTreeMap<String, GpuTrack>,
+    gpus: SortedMap<String, GpuTrack>,
 }
 
 /// All measurements.
@@ -188,7 +188,7 @@ impl Samples {
     }
 
     /// Reads the last hour and day of this machine's GPUs.
-    pub fn gpus<R>(&self, read: impl FnOnce(&BTreeMap<String, GpuTrack>) -> R) -> R {
+    pub fn gpus<R>(&self, read: impl FnOnce(&SortedMap<String, GpuTrack>) -> R) -> R {
         read(&lock(&self.data).gpus)
     }
 }

@@ -1,7 +1,6 @@
 //! People who sign in with a password, because they use the dashboard from other machines.
 
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -12,8 +11,8 @@ use argon2::{
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
 use hoist_api::{dto::dashboard, error::ApiError};
-use hoist_toolbox::json;
 use hoist_toolbox::{Replace, blocking};
+use hoist_toolbox::{SortedMap, json};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
@@ -47,7 +46,7 @@ struct User {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct File {
     version: u32,
-    users: BTreeMap<String, User>,
+    users: SortedMap<String, User>,
 }
 
 fn hash_of(password: &str) -> argon2::password_hash::Result<PasswordHash> {
@@ -124,7 +123,7 @@ impl Users {
         self.change(|users| drop(users.remove(name)))
     }
 
-    fn change(&self, change: impl FnOnce(&mut BTreeMap<String, User>)) -> Result<(), ApiError> {
+    fn change(&self, change: impl FnOnce(&mut SortedMap<String, User>)) -> Result<(), ApiError> {
         let mut file = self.file();
         let mut users = file.users.clone();
         change(&mut users);

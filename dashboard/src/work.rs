@@ -1,14 +1,13 @@
 //! Changes that may take longer than a request: stopping a container, bringing up a project.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use hoist_api::error::ApiError;
 use hoist_proto::spec::ProjectEvent;
-use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{SortedMap, task::Tracked};
 
 use crate::{app::App, session::Session, text::plain};
 
@@ -26,7 +25,7 @@ pub struct Words {
 
 /// The last change of each project.
 #[derive(Default)]
-pub struct Works(Mutex<BTreeMap<String, Work>>);
+pub struct Works(Mutex<SortedMap<String, Work>>);
 
 /// A change of a project, and how far it is.
 #[derive(Debug, Clone, Default)]
@@ -46,7 +45,7 @@ pub struct Origin {
 }
 
 impl Works {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<String, Work>> {
+    fn all(&self) -> MutexGuard<'_, SortedMap<String, Work>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -51,7 +51,7 @@ mod tests {
 
     struct Greeter;
 
-    #[tonic::async_trait]
+    #[hoist_toolbox::boxed]
     impl Dispatcher for Greeter {
         type SessionStream = Messages<SessionMessage>;
         type AssignmentsStream = Messages<AssignmentsMessage>;

@@ -1,7 +1,7 @@
 //! Decides who has a vote: the nodes' records say who should, raft says who does, and this loop makes raft follow the
 //! records.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use hoist_proto::{
     id::NodeId,
@@ -12,7 +12,7 @@ use hoist_raft::{
     messages::{ConfChangeSingle, ConfChangeType, ConfChangeV2},
 };
 use hoist_store::{Kind, Store, StoreError, Tables, Tx, Wake};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 use tokio_util::sync::CancellationToken;
 
 use crate::{peers, protocol_version};
@@ -122,7 +122,7 @@ pub fn take_place(
 fn plan(tables: &Tables, members: &[Member], me: u64) -> Vec<Step> {
     let mut steps = Vec::new();
     let mut change = None;
-    let known: BTreeMap<u64, &Member> = members.iter().map(|member| (member.id, member)).into_map();
+    let known: SortedMap<u64, &Member> = members.iter().map(|member| (member.id, member)).collect();
     // A member that is in no record has to go.
     let placed = |id: u64| tables.nodes().iter().any(|node| node.raft.as_ref().is_some_and(|raft| raft.id == id));
     let strangers = || members.iter().map(|member| member.id).filter(|id| *id != me && !placed(*id));

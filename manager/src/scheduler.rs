@@ -1,6 +1,6 @@
 //! Assigns pending tasks to nodes: the loop around `hoist-scheduler`.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use hoist_proto::{
     clock::Timestamp,
@@ -9,7 +9,7 @@ use hoist_proto::{
 };
 use hoist_scheduler::{Snapshot, Unsuitable};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, Wake};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -25,11 +25,11 @@ const BATCH: usize = 2000;
 struct Memory {
     snapshot: Snapshot,
     /// Tasks that wait for a node and have not been looked at since something changed, oldest first.
-    fresh: BTreeSet<Waiting>,
+    fresh: SortedSet<Waiting>,
     /// Tasks that no node would take; they are tried again when room is freed or a node changes.
-    waiting: BTreeSet<Waiting>,
+    waiting: SortedSet<Waiting>,
     /// Tasks that have to be with another task, which has not been created yet.
-    followers: BTreeSet<Waiting>,
+    followers: SortedSet<Waiting>,
 }
 
 /// A waiting task, ordered by its age.
@@ -41,7 +41,8 @@ fn by_age(task: &Task) -> Waiting {
 
 impl Memory {
     fn of(tables: &Tables) -> Self {
-        let fresh = tables.tasks().iter().filter(|task| is_pending(task)).map(|task| by_age(task)).into_set();
+        let fresh =
+            tables.tasks().iter().filter(|task| is_pending(task)).map(|task| by_age(task)).collect::<SortedSet<_>>();
         Self { snapshot: Snapshot::of(tables), fresh, ..Self::default() }
     }
 

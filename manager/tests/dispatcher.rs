@@ -1,10 +1,7 @@
 //! A whole manager with a real log, and an agent that is connected by a socket and behaves as the test specifies.
 #![allow(clippy::unwrap_used)]
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use hoist_compose::LoadOptions;
 use hoist_manager::{
@@ -25,6 +22,7 @@ use hoist_proto::{
         dispatcher_client::DispatcherClient,
     },
 };
+use hoist_toolbox::{SortedMap, SortedSet};
 use tokio::{net::TcpListener, sync::mpsc, task::JoinSet};
 use tokio_stream::{
     StreamExt,
@@ -84,7 +82,7 @@ impl World {
         self.loops.spawn(async move {
             let _ = reporter.progress(UnboundedReceiverStream::new(told)).await;
         });
-        let agent = Agent { client, session: id, tell, fate, tasks: BTreeMap::new(), networks: BTreeSet::new() };
+        let agent = Agent { client, session: id, tell, fate, tasks: SortedMap::new(), networks: SortedSet::new() };
         self.loops.spawn(async move {
             agent.run().await;
             drop(session);
@@ -107,8 +105,8 @@ struct Agent {
     session: String,
     tell: mpsc::UnboundedSender<ProgressReport>,
     fate: Fate,
-    tasks: BTreeMap<TaskId, Task>,
-    networks: BTreeSet<NetworkId>,
+    tasks: SortedMap<TaskId, Task>,
+    networks: SortedSet<NetworkId>,
 }
 
 impl Agent {

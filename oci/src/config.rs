@@ -1,8 +1,7 @@
 //! An image's configuration: OCI's config.md with Docker's additional fields.
 
-use std::collections::BTreeMap;
-
 use hoist_proto::spec::Healthcheck;
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
@@ -71,8 +70,8 @@ pub struct ContainerConfig {
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
     /// Labels.
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
-    pub labels: BTreeMap<String, String>,
+    #[serde(deserialize_with = "or_default", skip_serializing_if = "SortedMap::is_empty")]
+    pub labels: SortedMap<String, String>,
     /// The signal that asks the program to stop, by name or number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<String>,

@@ -1,9 +1,7 @@
 //! Manifests and indexes in the formats of OCI and of Docker (schema 2).
 
-use std::collections::BTreeMap;
-
-use hoist_toolbox::Order;
 use hoist_toolbox::json;
+use hoist_toolbox::{Order, SortedMap};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::digest::Digest;
@@ -93,8 +91,8 @@ pub struct Descriptor {
     /// The platform that the manifest is for, in an index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<Platform>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_default")]
-    pub annotations: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty", deserialize_with = "or_default")]
+    pub annotations: SortedMap<String, String>,
     /// The kind of artifact that a manifest describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact_type: Option<String>,
@@ -109,7 +107,7 @@ impl Descriptor {
             size,
             urls: Vec::new(),
             platform: None,
-            annotations: BTreeMap::new(),
+            annotations: SortedMap::new(),
             artifact_type: None,
         }
     }
@@ -128,8 +126,8 @@ pub struct Manifest {
     /// The layers, oldest first.
     #[serde(default, deserialize_with = "or_default")]
     pub layers: Vec<Descriptor>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_default")]
-    pub annotations: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty", deserialize_with = "or_default")]
+    pub annotations: SortedMap<String, String>,
 }
 
 /// A list of manifests, one for each platform (OCI image-index.md; Docker's manifest list).
@@ -144,8 +142,8 @@ pub struct Index {
     /// The manifests; malformed entries are skipped.
     #[serde(default, deserialize_with = "readable")]
     pub manifests: Vec<Descriptor>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_default")]
-    pub annotations: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty", deserialize_with = "or_default")]
+    pub annotations: SortedMap<String, String>,
 }
 
 /// An in-toto predicate about an image, which is listed in an index beside it. The statement around the predicate names

@@ -8,7 +8,8 @@ use tracing::{
     field::{Field, Visit},
 };
 use tracing_subscriber::{
-    EnvFilter, Registry,
+    Registry,
+    filter::{LevelFilter, Targets},
     fmt::{FmtContext, FormatEvent, FormatFields, format::Writer},
     layer::{Layer, SubscriberExt},
     registry::LookupSpan,
@@ -19,7 +20,7 @@ use tracing_subscriber::{
 use super::{DaemonError, DaemonSettings, settings::LogFormat};
 
 /// The filter of the subscriber in use.
-static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
 /// Changes the log level, unless `HOIST_LOG` sets it.
 pub fn set_level(settings: &DaemonSettings) {
@@ -27,30 +28,29 @@ pub fn set_level(settings: &DaemonSettings) {
         && let Some(handle) = FILTER.get()
     {
         // The subscriber lives as long as the process.
-        let _ = handle.reload(EnvFilter::new(directives(settings)));
+        let _ = handle.reload(levels(settings));
     }
 }
 
-/// This library logs an error whenever another machine does not answer for a while.
-const QUIET: &str = "boringtun=off";
-
-fn directives(settings: &DaemonSettings) -> String {
-    match if settings.debug { "debug" } else { settings.log_level.as_filter() } {
+fn levels(settings: &DaemonSettings) -> Targets {
+    let level = if settings.debug { LevelFilter::DEBUG } else { settings.log_level.as_filter() };
+    Targets::new()
         // The debug messages of libraries would hide our own.
-        level @ ("debug" | "trace") => format!("info,hoist={level},{QUIET}"),
-        level => format!("{level},{QUIET}"),
-    }
+        .with_default(level.min(LevelFilter::INFO))
+        .with_target("hoist", level)
+        // This library logs an error whenever another machine does not answer for a while.
+        .with_target("boringtun", LevelFilter::OFF)
 }
 
 /// Sends the log to standard error at the configured level; `HOIST_LOG` refines it by module.
 pub fn install(settings: &DaemonSettings) -> Result<(), DaemonError> {
     let filter = match std::env::var("HOIST_LOG") {
-        Ok(text) => EnvFilter::try_new(&text).map_err(|err| DaemonError::Setting {
+        Ok(text) => text.trim_matches(',').parse::<Targets>().map_err(|err| DaemonError::Setting {
             setting: "log-level",
             value: text,
             reason: err.to_string(),
         })?,
-        Err(_) => EnvFilter::new(directives(settings)),
+        Err(_) => levels(settings),
     };
     let (filter, handle) = reload::Layer::new(filter);
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);

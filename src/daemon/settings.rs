@@ -1,7 +1,6 @@
 //! The daemon's settings, combined from flags, file, environment and defaults.
 
 use std::{
-    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
 };
@@ -13,11 +12,11 @@ use hoist_proto::{
     spec::{Logging, NamespaceMode, SeccompChoice, Ulimit},
     unit,
 };
-use hoist_toolbox::Gather;
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 use hoist_toolbox::{instance::DATA_ROOT, user_roots};
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use tracing::level_filters::LevelFilter;
 
 use super::{DaemonError, roots::RUN_ROOT};
 
@@ -58,7 +57,7 @@ pub struct DaemonSettings {
     pub icc: Option<bool>,
     pub ip_masq: Option<bool>,
     pub ip: Option<IpAddr>,
-    pub default_network_opts: BTreeMap<String, BTreeMap<String, String>>,
+    pub default_network_opts: SortedMap<String, SortedMap<String, String>>,
     pub host_gateway_ip: Option<IpAddr>,
     pub host_gateway_ips: Vec<IpAddr>,
     pub mtu: Option<u32>,
@@ -66,8 +65,8 @@ pub struct DaemonSettings {
     pub dns_search: Vec<String>,
     pub dns_opts: Vec<String>,
     pub log_driver: Option<String>,
-    pub log_opts: BTreeMap<String, String>,
-    pub default_ulimits: BTreeMap<String, Limit>,
+    pub log_opts: SortedMap<String, String>,
+    pub default_ulimits: SortedMap<String, Limit>,
     pub default_shm_size: Option<Size>,
     pub init: bool,
     pub no_new_privileges: bool,
@@ -78,7 +77,7 @@ pub struct DaemonSettings {
     pub default_cgroupns_mode: Option<String>,
     pub seccomp_profile: Option<String>,
     pub default_runtime: Option<String>,
-    pub runtimes: BTreeMap<String, Runtime>,
+    pub runtimes: SortedMap<String, Runtime>,
     pub oom_score_adjust: Option<i32>,
     pub swarm_default_advertise_addr: Option<String>,
     pub userland_proxy: Option<bool>,
@@ -87,12 +86,12 @@ pub struct DaemonSettings {
     pub max_download_attempts: Option<u32>,
     pub labels: Vec<String>,
     pub cdi_spec_dirs: Option<Vec<PathBuf>>,
-    pub features: BTreeMap<String, bool>,
+    pub features: SortedMap<String, bool>,
     pub node_generic_resources: Vec<String>,
     /// The newest version of the cluster's protocol that this node may use.
     pub cluster_protocol: Option<u32>,
     /// Devices of this node by kind.
-    pub devices: BTreeMap<String, hoist_device::Declared>,
+    pub devices: SortedMap<String, hoist_device::Declared>,
 }
 
 /// `proxies`: the proxies for registries. The environment's variables apply to those that are not set.
@@ -167,13 +166,13 @@ pub enum LogFormat {
 }
 
 impl LogLevel {
-    pub fn as_filter(self) -> &'static str {
+    pub fn as_filter(self) -> LevelFilter {
         match self {
-            Self::Trace => "trace",
-            Self::Debug => "debug",
-            Self::Info => "info",
-            Self::Warn => "warn",
-            Self::Error | Self::Fatal => "error",
+            Self::Trace => LevelFilter::TRACE,
+            Self::Debug => LevelFilter::DEBUG,
+            Self::Info => LevelFilter::INFO,
+            Self::Warn => LevelFilter::WARN,
+            Self::Error | Self::Fatal => LevelFilter::ERROR,
         }
     }
 }
@@ -291,7 +290,7 @@ impl DaemonSettings {
             let is_shim = runtime.runtime_type.is_some() && path.as_os_str().is_empty();
             (!is_shim).then(|| (name.clone(), OciRuntime { path, args: runtime.runtime_args.clone() }))
         };
-        Runtimes { others: self.runtimes.iter().filter_map(other).into_map(), default: self.default_runtime.clone() }
+        Runtimes { others: self.runtimes.iter().filter_map(other).collect(), default: self.default_runtime.clone() }
     }
 
     /// Parses a namespace mode: `private`, or the only other mode that can be set for all containers.

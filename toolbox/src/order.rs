@@ -4,7 +4,6 @@
 //! Code whose speed depends on sorting, such as the scheduler, uses the original.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Stable sorts, as the methods of slices that begin with `sort`.
 pub trait Order<T> {
@@ -53,65 +52,6 @@ fn rearrange(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     }
 }
 
-/// Collects into B-trees by inserting. Their own `collect` sorts first, with a copy of the sort for each call.
-pub trait Gather: Iterator + Sized {
-    /// The last of several values with the same key is kept.
-    fn into_map<K: Ord, V>(self) -> BTreeMap<K, V>
-    where
-        Self: Iterator<Item = (K, V)>,
-    {
-        let mut map = BTreeMap::new();
-        for (key, value) in self {
-            map.insert(key, value);
-        }
-        map
-    }
-
-    fn into_set(self) -> BTreeSet<Self::Item>
-    where
-        Self::Item: Ord,
-    {
-        let mut set = BTreeSet::new();
-        for item in self {
-            set.insert(item);
-        }
-        set
-    }
-
-    /// Stops at the first error.
-    fn try_into_map<K: Ord, V, E>(self) -> Result<BTreeMap<K, V>, E>
-    where
-        Self: Iterator<Item = Result<(K, V), E>>,
-    {
-        let mut map = BTreeMap::new();
-        for entry in self {
-            let (key, value) = entry?;
-            map.insert(key, value);
-        }
-        Ok(map)
-    }
-}
-
-impl<I: Iterator> Gather for I {}
-
-/// Generates the code for the most common B-trees here, where every other crate finds it.
-#[doc(hidden)]
-pub fn shared_code(text: &str) {
-    fn with<K: Ord + Clone, V: Clone + Default>(key: K) {
-        let mut map = BTreeMap::new();
-        map.insert(key.clone(), V::default());
-        map.entry(key.clone()).or_default();
-        map.clone().remove(&key);
-        let mut set = BTreeSet::new();
-        set.insert(key.clone());
-        set.clone().remove(&key);
-    }
-    with::<_, String>(text.to_owned());
-    with::<_, u64>(text.to_owned());
-    with::<_, &str>(text);
-    with::<_, usize>(text.len());
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,13 +67,5 @@ mod tests {
                 assert_eq!(ours, theirs);
             }
         }
-    }
-
-    #[test]
-    fn maps_are_gathered_as_they_are_collected() {
-        let entries = [(2, "a"), (1, "b"), (2, "c")];
-        assert_eq!(entries.into_iter().into_map(), BTreeMap::from(entries));
-        assert_eq!([2, 1, 2].into_iter().into_set(), BTreeSet::from([1, 2]));
-        assert_eq!([Ok((1, 1)), Err("first"), Err("second")].into_iter().try_into_map(), Err("first"));
     }
 }

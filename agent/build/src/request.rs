@@ -1,12 +1,12 @@
 //! The request for a build.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use hoist_oci::LayerForm;
 use hoist_proto::spec::{Resources, Ulimit};
+use hoist_toolbox::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 use crate::dockerfile::NetworkMode;
@@ -22,23 +22,23 @@ pub struct BuildRequest {
     /// The files for `COPY` and `ADD`; without a context, these can only use other sources.
     pub context: Option<Context>,
     /// Further contexts by name (`--build-context`). They also replace a stage or an image of that name.
-    pub contexts: BTreeMap<String, NamedContext>,
+    pub contexts: SortedMap<String, NamedContext>,
     /// The stage to build; the last one when `None`.
     pub target: Option<String>,
     /// `--build-arg`, with its values.
-    pub args: BTreeMap<String, String>,
+    pub args: SortedMap<String, String>,
     /// Labels of the image, in addition to the Dockerfile's.
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     /// Annotations of the image's manifest.
-    pub annotations: BTreeMap<String, String>,
+    pub annotations: SortedMap<String, String>,
     /// Annotations of the index of images.
-    pub index_annotations: BTreeMap<String, String>,
+    pub index_annotations: SortedMap<String, String>,
     /// `os/arch[/variant]`; this machine's when empty.
     pub platforms: Vec<String>,
     /// Whether to run every step again, even if its result is cached.
     pub no_cache: bool,
     /// Stages whose steps are run again, by name or number.
-    pub no_cache_filter: BTreeSet<String>,
+    pub no_cache_filter: SortedSet<String>,
     /// Whether to ask the registry for base images even if they exist locally.
     pub pull: bool,
     /// The network of `RUN` steps that do not specify one.
@@ -52,11 +52,11 @@ pub struct BuildRequest {
     /// The parent of the steps' cgroups.
     pub cgroup_parent: Option<String>,
     /// `--secret`: the secrets for `RUN --mount=type=secret`, by id.
-    pub secrets: BTreeMap<String, Secret>,
+    pub secrets: SortedMap<String, Secret>,
     /// `--ssh`: an agent's socket on this machine, by id.
-    pub ssh: BTreeMap<String, PathBuf>,
+    pub ssh: SortedMap<String, PathBuf>,
     /// `--allow`.
-    pub entitlements: BTreeSet<Entitlement>,
+    pub entitlements: SortedSet<Entitlement>,
     /// Where the result is written; when empty, an image without a name is created.
     pub outputs: Vec<Output>,
     /// The names of the resulting image, as users write them.
@@ -245,9 +245,9 @@ pub struct ImageOutput {
     /// Names for this output only, in addition to [`BuildRequest::tags`].
     pub names: Vec<String>,
     /// Annotations of its manifests, in addition to [`BuildRequest::annotations`].
-    pub annotations: BTreeMap<String, String>,
+    pub annotations: SortedMap<String, String>,
     /// Annotations of its index, in addition to [`BuildRequest::index_annotations`].
-    pub index_annotations: BTreeMap<String, String>,
+    pub index_annotations: SortedMap<String, String>,
     /// The compression of its layers when they are sent or written.
     pub layers: LayerForm,
     /// Whether it is also pushed to the registries in its names, and how.
@@ -269,5 +269,5 @@ pub struct CacheLocation {
     /// `registry`, `local`, `inline`.
     pub kind: String,
     /// `ref`, `src`, `dest`, `mode`, ….
-    pub options: BTreeMap<String, String>,
+    pub options: SortedMap<String, String>,
 }

@@ -1,7 +1,6 @@
 //! The result of a build, and information about the cache.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 /// The result of a completed build.
@@ -14,7 +13,7 @@ pub struct BuildResult {
     /// The names that it was given, in their short form.
     pub names: Vec<String>,
     /// The contents of `--metadata-file`: `containerimage.digest`, `containerimage.config.digest`, `image.name`, ….
-    pub metadata: BTreeMap<String, serde_json::Value>,
+    pub metadata: SortedMap<String, serde_json::Value>,
 }
 
 /// An entry of the build cache.

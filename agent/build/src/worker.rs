@@ -1,7 +1,6 @@
 //! The engine's functions that the builder needs: images, layers, mounts and processes.
 
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -9,6 +8,7 @@ use std::sync::Arc;
 
 use hoist_oci::{Attestation, Compression, Digest, ImageConfig, LayerForm, Platform};
 use hoist_proto::spec::{Resources, Ulimit};
+use hoist_toolbox::SortedMap;
 use tokio_util::sync::CancellationToken;
 
 use crate::{BuildError, Logins, NetworkChoice, Push, Secret, Stream};
@@ -124,8 +124,8 @@ pub struct LayerDigest {
     /// Total size of the files in bytes.
     pub files: u64,
     /// The blobs that it was compressed to for external caches.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub blobs: BTreeMap<Compression, LayerBlob>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub blobs: SortedMap<Compression, LayerBlob>,
 }
 
 /// A layer's blob at a registry or in an image layout.
@@ -166,7 +166,7 @@ pub struct NewImage {
     pub layers: Vec<(String, LayerDigest)>,
     pub names: Vec<String>,
     pub oci: bool,
-    pub annotations: BTreeMap<String, String>,
+    pub annotations: SortedMap<String, String>,
 }
 
 /// An image in an index.
@@ -185,7 +185,7 @@ pub struct NewIndex {
     pub oci: bool,
     pub layers: LayerForm,
     /// Annotations of the index itself.
-    pub annotations: BTreeMap<String, String>,
+    pub annotations: SortedMap<String, String>,
 }
 
 /// The engine's functions that builds need. They may be called by several builds at once.

@@ -4,7 +4,6 @@
 //! needs it when it ends. `state` protects the list of devices, for which files are read; only callers that request
 //! devices or ask about them wait for it. Neither lock is held while waiting for a driver.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use hoist_choice::{Hold, Key, Ledger, Pool, Share, StandIns, choose_all};
 use hoist_proto::spec::{DeviceFigures, DeviceKind, DeviceRequest, DeviceUse, LocalHold};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use crate::cdi::{self, SPEC_DIRS, Spec};
 use crate::grant::{self, Grant};
@@ -32,7 +31,7 @@ pub struct Options {
     /// Directories with CDI specifications; later ones take precedence. None are read when empty.
     pub spec_dirs: Vec<PathBuf>,
     /// Declared devices, by kind.
-    pub declared: BTreeMap<String, Declared>,
+    pub declared: SortedMap<String, Declared>,
     /// Plain counters in dockerd's form: `NAME=number`, `NAME=id`.
     pub generic: Vec<String>,
     /// Whether to ask drivers and sysfs for devices.
@@ -43,7 +42,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             spec_dirs: SPEC_DIRS.iter().map(PathBuf::from).collect(),
-            declared: BTreeMap::new(),
+            declared: SortedMap::new(),
             generic: Vec::new(),
             hardware: true,
         }
@@ -75,7 +74,7 @@ struct Inner {
 struct Books {
     ledger: Ledger,
     uses: Uses,
-    figures: BTreeMap<Key, DeviceFigures>,
+    figures: SortedMap<Key, DeviceFigures>,
 }
 
 impl Default for Devices {
@@ -357,7 +356,7 @@ impl Devices {
         self.tend(&state);
         let now = Instant::now();
         let span = state.looked.replace(now).map_or(Duration::ZERO, |before| now.duration_since(before));
-        let (mut figures, mut changed) = (BTreeMap::new(), false);
+        let (mut figures, mut changed) = (SortedMap::new(), false);
         let kinds = std::mem::take(&mut state.inventory.kinds);
         for kind in &kinds {
             for device in &kind.devices {
@@ -377,7 +376,7 @@ impl Devices {
         for (key, (shares, found)) in &figures {
             uses.add(ledger, key, *shares, before.get(key), found, span);
         }
-        *before = figures.into_iter().map(|(key, (_, found))| (key, found)).into_map();
+        *before = figures.into_iter().map(|(key, (_, found))| (key, found)).collect::<SortedMap<_, _>>();
         drop(books);
         self.inner.measured.store(any, Ordering::Relaxed);
         if changed {

@@ -79,7 +79,7 @@ fn named(inventory: &Inventory, pattern: &str) -> Option<Named> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use hoist_toolbox::SortedMap;
 
     use super::*;
     use crate::inventory::Group;
@@ -98,14 +98,14 @@ mod tests {
             groups,
             ..Kind::default()
         };
-        let all = BTreeMap::from([("all".to_owned(), Group::default())]);
+        let all = SortedMap::from([("all".to_owned(), Group::default())]);
         let foo = device("foo", &[(ALLOWED, "true")]);
         let bar = device("bar", &[(CLASS, "class1"), (ALLOWED, "true")]);
         let inventory = Inventory {
             kinds: vec![
-                kind("a.com/x", vec![foo, bar], BTreeMap::new()),
+                kind("a.com/x", vec![foo, bar], SortedMap::new()),
                 kind("b.com/y", vec![device("baz", &[(CLASS, "class1")])], all),
-                Kind { source: Source::Nvidia, ..kind("c.com/gpu", vec![device("0", &[])], BTreeMap::new()) },
+                Kind { source: Source::Nvidia, ..kind("c.com/gpu", vec![device("0", &[])], SortedMap::new()) },
             ],
             warnings: Vec::new(),
         };

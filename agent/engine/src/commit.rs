@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use hoist_image::{CommitOptions, ContainerConfig, Image};
 use hoist_proto::spec::ContainerSpec;
-use hoist_toolbox::Gather;
 
 use crate::inner::Inner;
 use crate::model::{Effective, Status};
@@ -96,7 +95,7 @@ fn over(given: ContainerConfig, base: ContainerConfig) -> ContainerConfig {
         entrypoint: given.entrypoint.or(base.entrypoint),
         volumes: both(given.volumes, base.volumes),
         working_dir: text(given.working_dir, base.working_dir),
-        labels: base.labels.into_iter().chain(given.labels).into_map(),
+        labels: base.labels.into_iter().chain(given.labels).collect(),
         stop_signal: given.stop_signal.or(base.stop_signal),
         stop_timeout: given.stop_timeout.or(base.stop_timeout),
         healthcheck: given.healthcheck.or(base.healthcheck),

@@ -4,7 +4,6 @@ mod build;
 mod exec;
 mod files;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -14,8 +13,8 @@ use hoist_network::Networks;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, DeviceKind, DeviceUse};
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
-use hoist_toolbox::blocking;
 use hoist_toolbox::task::{self, Tracked};
+use hoist_toolbox::{SortedMap, blocking};
 use hoist_volume::Volumes;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -151,8 +150,8 @@ impl Engine {
     /// counted.
     ///
     /// May wait for a driver.
-    pub fn device_counts(&self) -> BTreeMap<String, u64> {
-        let mut counts = BTreeMap::new();
+    pub fn device_counts(&self) -> SortedMap<String, u64> {
+        let mut counts = SortedMap::new();
         for kind in self.devices().inventory().kinds.iter().filter(|kind| !kind.open) {
             let word = kind.name.rsplit('/').next().unwrap_or(&kind.name).to_owned();
             let usable = kind.devices.iter().filter(|device| device.set_aside.is_none() && !device.facts.by_name_only);

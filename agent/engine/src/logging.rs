@@ -7,7 +7,7 @@ use hoist_proto::unit;
 use hoist_runtime::supervisor::{
     JournaldSettings, LogSettings, SendSettings, SendTarget, SyslogAddress, SyslogFormat, SyslogSettings, SyslogTls,
 };
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 
 use crate::record::Record;
 use crate::{EngineError, Result};
@@ -163,7 +163,7 @@ impl Details {
     fn of(&self, record: &Record) -> Result<Vec<(String, String)>> {
         let labels = record.effective.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let env = record.effective.env.iter().filter_map(|line| line.split_once('='));
-        let mut found = std::collections::BTreeMap::new();
+        let mut found = SortedMap::new();
         pick(&mut found, labels, &self.labels, self.labels_regex.as_deref(), "labels-regex")?;
         pick(&mut found, env, &self.env, self.env_regex.as_deref(), "env-regex")?;
         Ok(found.into_iter().collect())
@@ -171,7 +171,7 @@ impl Details {
 }
 
 fn pick<'a>(
-    found: &mut std::collections::BTreeMap<String, String>,
+    found: &mut SortedMap<String, String>,
     all: impl Iterator<Item = (&'a str, &'a str)>,
     names: &[String],
     regex: Option<&str>,

@@ -1,6 +1,5 @@
 //! The engine's data types: information about containers, and options that are not part of their spec.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use hoist_proto::clock::Timestamp;
 use hoist_proto::id::{ContainerId, ExecId};
 use hoist_proto::spec::{ContainerSpec, Healthcheck, MountKind, PublishedPort, Resources, RestartPolicy};
 pub use hoist_runtime::launch::TerminalSize;
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 /// The result of [`Engine::create`](crate::Engine::create).
@@ -140,7 +140,7 @@ pub struct Effective {
     pub working_dir: String,
     pub user: String,
     pub hostname: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     /// `port/protocol`.
     pub exposed_ports: Vec<String>,
     /// Paths for which the image declares volumes.
@@ -347,7 +347,7 @@ pub struct Stats {
     /// Memory of the whole machine in bytes, which is the limit for containers without one.
     pub machine_memory: u64,
     /// Traffic by interface, under its name in the container.
-    pub networks: BTreeMap<String, NetworkStats>,
+    pub networks: SortedMap<String, NetworkStats>,
 }
 
 /// Traffic of an interface, from the container's side.

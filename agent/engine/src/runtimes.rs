@@ -1,10 +1,9 @@
 //! The OCI runtimes that containers can request by name: Hoist's own, those in the settings, and installed ones.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use hoist_runtime::supervisor::OtherRuntime;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use crate::{EngineError, Result};
 
@@ -33,7 +32,7 @@ pub struct OciRuntime {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Runtimes {
     /// The runtimes from the settings, by name.
-    pub others: BTreeMap<String, OciRuntime>,
+    pub others: SortedMap<String, OciRuntime>,
     /// The runtime of containers that name none; `None` is Hoist's own.
     pub default: Option<String>,
 }
@@ -66,12 +65,12 @@ impl Runtimes {
 
     /// Returns all runtimes that can be requested now, with their programs and arguments.
     #[must_use]
-    pub fn list(&self) -> BTreeMap<String, OciRuntime> {
+    pub fn list(&self) -> SortedMap<String, OciRuntime> {
         let installed = USUAL.into_iter().filter_map(|name| {
             let path = look_for(Path::new(name))?;
             Some((name.to_owned(), OciRuntime { path, args: Vec::new() }))
         });
-        let mut all: BTreeMap<String, OciRuntime> = installed.into_map();
+        let mut all: SortedMap<String, OciRuntime> = installed.collect();
         let own = OciRuntime { path: OWN.into(), args: vec!["oci".into()] };
         if ["/proc/driver/nvidia/version", "/dev/dxg"].iter().any(|path| Path::new(path).exists()) {
             all.insert(NVIDIA.into(), own.clone());

@@ -1,11 +1,9 @@
 //! Address management without side effects: chooses the subnets of networks and the addresses of their containers.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
 use hoist_proto::spec::{IpamPool, NetworkSpec};
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 
 use crate::error::Error;
 use crate::ident::fnv;
@@ -160,7 +158,7 @@ pub(crate) struct Addresses {
     network: String,
     subnet: Subnet,
     range: Subnet,
-    held: BTreeMap<IpAddr, String>,
+    held: SortedMap<IpAddr, String>,
     /// No address of the range below this offset is free.
     lowest: u128,
 }
@@ -169,8 +167,8 @@ impl Addresses {
     /// Starts with all addresses free except the gateway and the auxiliary addresses.
     pub(crate) fn new(network: &str, own: &NetworkSubnet) -> Self {
         let NetworkSubnet { subnet, ip_range, gateway, aux_addresses } = own;
-        let mut held: BTreeMap<_, _> =
-            aux_addresses.iter().map(|(name, a)| (*a, format!("auxiliary address {name}"))).into_map();
+        let mut held: SortedMap<_, _> =
+            aux_addresses.iter().map(|(name, a)| (*a, format!("auxiliary address {name}"))).collect();
         held.insert(*gateway, "the gateway".to_owned());
         Self { network: network.to_owned(), subnet: *subnet, range: ip_range.unwrap_or(*subnet), held, lowest: 0 }
     }

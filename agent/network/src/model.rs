@@ -1,10 +1,10 @@
 //! The types in requests to [`Networks`](crate::Networks), and in its responses.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use hoist_proto::spec::{self, IpamPool, NetworkSpec, PortSpec, PublishedPort};
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use crate::key::NodeKey;
@@ -46,7 +46,7 @@ pub struct NetworkSubnet {
     pub gateway: IpAddr,
     /// Addresses that containers never get, by name.
     #[serde(default)]
-    pub aux_addresses: BTreeMap<String, IpAddr>,
+    pub aux_addresses: SortedMap<String, IpAddr>,
 }
 
 impl From<&NetworkSubnet> for IpamPool {
@@ -180,12 +180,12 @@ pub struct ConnectRequest {
     /// then returned in rotation.
     pub aliases: Vec<String>,
     /// Names that only this container can look up on the network, each with the other container's name there.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub links: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub links: SortedMap<String, String>,
     /// The container's own names (name, short id, host name).
     pub names: Vec<String>,
     /// Driver options for this endpoint; unknown ones are rejected.
-    pub driver_opts: BTreeMap<String, String>,
+    pub driver_opts: SortedMap<String, String>,
     /// The network with the highest value provides the default route; with equal values, the first by name.
     pub gw_priority: i64,
     /// Networks with higher values are connected first, which determines `eth0`, `eth1`, ….

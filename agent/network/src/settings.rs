@@ -1,9 +1,9 @@
 //! Parses the driver options of networks and endpoints.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use hoist_proto::spec::{ENCRYPTED, NetworkSpec};
+use hoist_toolbox::SortedMap;
 
 use crate::error::Error;
 
@@ -93,7 +93,7 @@ pub(crate) struct EndpointSettings {
 }
 
 impl EndpointSettings {
-    pub(crate) fn parse(options: &BTreeMap<String, String>) -> Result<Self, Error> {
+    pub(crate) fn parse(options: &SortedMap<String, String>) -> Result<Self, Error> {
         let mut settings = Self::default();
         for (option, value) in options {
             let wrong = |reason: &str| Error::DriverOption {
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn sysctls_stay_with_the_interface() {
         let parse = |value: &str| {
-            EndpointSettings::parse(&BTreeMap::from([("com.docker.network.endpoint.sysctls".into(), value.into())]))
+            EndpointSettings::parse(&SortedMap::from([("com.docker.network.endpoint.sysctls".into(), value.into())]))
         };
         assert_eq!(
             parse("net.ipv4.conf.IFNAME.log_martians=1").unwrap().sysctls,

@@ -5,14 +5,13 @@
 
 mod support;
 
-use std::collections::BTreeMap;
-
 use hoist_network::{AttachRequest, IpamPool, NetworkSpec, Options};
+use hoist_toolbox::SortedMap;
 use support::{Inside, connect, ip, machine, on, port};
 
 fn wired(name: &str, parent: &str, mode: &str, subnet: &str) -> NetworkSpec {
     let mut spec = NetworkSpec { name: name.into(), driver: "macvlan".into(), ..NetworkSpec::default() };
-    spec.options = BTreeMap::from([("macvlan_mode".into(), mode.into())]);
+    spec.options = SortedMap::from([("macvlan_mode".into(), mode.into())]);
     if !parent.is_empty() {
         spec.options.insert("parent".into(), parent.into());
     }
@@ -213,10 +212,10 @@ fn the_default_network_follows_the_settings() {
             default_subnets: vec!["10.80.0.0/16".parse().unwrap()],
             default_ranges: vec!["10.80.5.0/24".parse().unwrap()],
             default_routers: vec!["10.80.9.9".parse().unwrap()],
-            default_options: BTreeMap::from([("com.docker.network.bridge.enable_icc".into(), "false".into())]),
-            network_options: BTreeMap::from([(
+            default_options: SortedMap::from([("com.docker.network.bridge.enable_icc".into(), "false".into())]),
+            network_options: SortedMap::from([(
                 "bridge".into(),
-                BTreeMap::from([("com.docker.network.driver.mtu".into(), "1300".into())]),
+                SortedMap::from([("com.docker.network.driver.mtu".into(), "1300".into())]),
             )]),
             ..machine.options()
         };

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use hoist_network::{AttachRequest, ConnectRequest, IpamPool, NetworkSpec, Overlay, Peer, Sandbox, VirtualService};
 use hoist_proto::id::NetworkId;
+use hoist_toolbox::SortedSet;
 use support::other::{FAR, NEAR, Other};
 use support::{Inside, connect, machine, run};
 
@@ -176,8 +177,7 @@ fn web() -> VirtualService {
 
 /// Connects this many times; returns who has responded.
 fn answers(inside: &Inside, address: &str) -> String {
-    let all: std::collections::BTreeSet<String> =
-        (0..40).map(|_| inside.ask(address).unwrap_or_else(|why| why)).collect();
+    let all: SortedSet<String> = (0..40).map(|_| inside.ask(address).unwrap_or_else(|why| why)).collect();
     all.into_iter().collect::<Vec<_>>().join(" ")
 }
 

@@ -1,7 +1,6 @@
 //! Connects containers that are not tasks to networks that span nodes: the cluster assigns their addresses too.
 
 use std::{
-    collections::BTreeSet,
     net::IpAddr,
     sync::{Mutex, PoisonError},
 };
@@ -15,8 +14,8 @@ use hoist_proto::{
         AttachRequest, DetachRequest, FindNetworkRequest, KeepAttachmentsRequest, dispatcher_client::DispatcherClient,
     },
 };
-use hoist_toolbox::json;
 use hoist_toolbox::task;
+use hoist_toolbox::{SortedSet, json};
 use tonic::Status;
 
 use super::OnEngine;
@@ -27,7 +26,7 @@ use crate::Connection;
 pub(super) struct Attachments {
     session: Mutex<Option<(DispatcherClient<Connection>, String)>>,
     /// Containers that have addresses from the cluster.
-    containers: Mutex<BTreeSet<String>>,
+    containers: Mutex<SortedSet<String>>,
 }
 
 impl Attachments {
@@ -68,7 +67,7 @@ impl OnEngine {
     /// Reports the containers that still exist to the manager, so that it frees the addresses of the others.
     pub(super) async fn keep_attachments(&self) {
         let networks = self.inner.engine.networks();
-        let mut containers = BTreeSet::new();
+        let mut containers = SortedSet::new();
         for network in networks.list().await.into_iter().filter(|network| network.overlay.is_some()) {
             for endpoint in networks.endpoints(&network.id).await {
                 containers.insert(endpoint.container);

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::{OnEngine, status};
 use crate::task::{Container, Containers, NotPrepared, NotStarted, Order, Seen};
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl Containers for OnEngine {
     async fn find(&self, task: &Task, id: Option<&str>) -> Option<Container> {
         let engine = &self.inner.engine;

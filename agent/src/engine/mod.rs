@@ -156,7 +156,7 @@ impl OnEngine {
     }
 }
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl Machine for OnEngine {
     async fn agent_started(&self) {
         self.fill_networks().await;

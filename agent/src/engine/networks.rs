@@ -1,13 +1,11 @@
 //! The cluster's networks on this node: creates them when they are needed, and keeps their members up to date.
 
-use std::collections::BTreeMap;
-
 use hoist_network::{Networks, NodeKey, Peer};
 use hoist_proto::{
     id::{NetworkId, NodeId},
     spec::{ClusterNetwork, NetworkMember, VirtualService},
 };
-use hoist_toolbox::chain;
+use hoist_toolbox::{SortedMap, chain};
 
 use super::OnEngine;
 use crate::NetworkChanges;
@@ -100,7 +98,7 @@ fn peer(member: NetworkMember, own: &NodeId) -> Peer {
 async fn apply(
     networks: &Networks,
     own: &NodeId,
-    known: &BTreeMap<NetworkId, ClusterNetwork>,
+    known: &SortedMap<NetworkId, ClusterNetwork>,
     changes: NetworkChanges,
 ) {
     for (id, change) in changes.of {

@@ -1,7 +1,7 @@
 //! Creates the cluster's networks and volumes on this node when a task first needs them. Removes them with their
 //! records.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use hoist_engine::Engine;
 use hoist_network::{Overlay, Subnet};
@@ -10,8 +10,8 @@ use hoist_proto::{
     label::{CONFIG_HASH, PROJECT},
     spec::{ClusterNetwork, ClusterVolume, ENCRYPTED, IpamPool, NetworkSpec, OVERLAY},
 };
-use hoist_toolbox::chain;
 use hoist_toolbox::task;
+use hoist_toolbox::{SortedMap, chain};
 use tokio::sync::{Mutex, Notify};
 
 use crate::progress::Progress;
@@ -37,8 +37,8 @@ struct Inner {
 /// Networks and volumes that containers still use although their records are gone.
 #[derive(Default)]
 struct Pending {
-    networks: BTreeMap<NetworkId, ClusterNetwork>,
-    volumes: BTreeMap<VolumeId, ClusterVolume>,
+    networks: SortedMap<NetworkId, ClusterNetwork>,
+    volumes: SortedMap<VolumeId, ClusterVolume>,
 }
 
 impl Resources {

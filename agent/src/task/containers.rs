@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 /// The containers of a node's tasks. The engine implements it, and the simulation, whose containers have no processes.
 ///
 /// Errors are texts for users.
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 pub trait Containers: Send + Sync + 'static {
     /// Finds the task's container: the one with the known id, otherwise the one with the task's name and service.
     async fn find(&self, task: &Task, id: Option<&str>) -> Option<Container>;

@@ -30,7 +30,7 @@ struct Made {
     saved: Mutex<Vec<u8>>,
 }
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl Containers for Made {
     async fn find(&self, _: &Task, id: Option<&str>) -> Option<Container> {
         assert_eq!(id, Some(CONTAINER));
@@ -75,7 +75,7 @@ impl Containers for Made {
     }
 }
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl Machine for Made {
     async fn describe(&self) -> NodeDescription {
         NodeDescription::default()

@@ -1,9 +1,9 @@
 //! Information about volumes.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use hoist_proto::clock::Timestamp;
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 /// An existing volume.
@@ -13,9 +13,9 @@ pub struct Volume {
     /// Always `local`.
     pub driver: String,
     #[serde(default)]
-    pub options: BTreeMap<String, String>,
+    pub options: SortedMap<String, String>,
     #[serde(default)]
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     pub created: Timestamp,
     /// Whether it was created without a name, for one container.
     #[serde(default)]

@@ -1,14 +1,13 @@
 //! The public API for volumes.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hoist_proto::clock::{Clock, SystemClock};
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::VolumeSpec;
-use hoist_toolbox::Replace;
 use hoist_toolbox::json;
+use hoist_toolbox::{Replace, SortedMap, SortedSet};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use crate::model::{PruneOptions, PruneReport, Record, Volume};
@@ -27,15 +26,15 @@ pub struct Volumes {
 
 struct Inner {
     root: PathBuf,
-    entries: Mutex<BTreeMap<String, Entry>>,
+    entries: Mutex<SortedMap<String, Entry>>,
 }
 
 struct Entry {
     volume: Volume,
     /// Containers that use the volume, running or not.
-    users: BTreeSet<String>,
+    users: SortedSet<String>,
     /// Those of them that are running.
-    running: BTreeSet<String>,
+    running: SortedSet<String>,
 }
 
 impl Volumes {
@@ -47,7 +46,7 @@ impl Volumes {
     pub fn open(data_root: &Path) -> Result<Self, Error> {
         let root = data_root.join("volumes");
         fs_err::create_dir_all(&root)?;
-        let mut entries = BTreeMap::new();
+        let mut entries = SortedMap::new();
         for dir in fs_err::read_dir(&root)? {
             let dir = dir?;
             let (Ok(name), true) = (dir.file_name().into_string(), dir.file_type()?.is_dir()) else { continue };
@@ -68,12 +67,12 @@ impl Volumes {
             let mut volume = record.map_or_else(|| new_volume(name.clone(), VolumeSpec::default()), |r| r.volume);
             volume.name.clone_from(&name);
             volume.mountpoint = data;
-            entries.insert(name, Entry { volume, users: BTreeSet::new(), running: BTreeSet::new() });
+            entries.insert(name, Entry { volume, users: SortedSet::new(), running: SortedSet::new() });
         }
         Ok(Self { inner: Arc::new(Inner { root, entries: Mutex::new(entries) }) })
     }
 
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
+    fn entries(&self) -> MutexGuard<'_, SortedMap<String, Entry>> {
         self.inner.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -106,7 +105,7 @@ impl Volumes {
             let _ = std::fs::remove_dir_all(&dir);
             return Err(error.into());
         }
-        let entry = Entry { volume, users: BTreeSet::new(), running: BTreeSet::new() };
+        let entry = Entry { volume, users: SortedSet::new(), running: SortedSet::new() };
         let seen = entry.seen();
         entries.insert(name, entry);
         Ok(seen)
@@ -276,7 +275,7 @@ fn valid_name(name: &str) -> Result<&str, Error> {
 }
 
 /// Returns whether the labels include `key` or `key=value`.
-fn has_label(labels: &BTreeMap<String, String>, wanted: &str) -> bool {
+fn has_label(labels: &SortedMap<String, String>, wanted: &str) -> bool {
     match wanted.split_once('=') {
         Some((key, value)) => labels.get(key).is_some_and(|v| v == value),
         None => labels.contains_key(wanted),

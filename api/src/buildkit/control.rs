@@ -10,8 +10,7 @@ use futures_util::{Stream, StreamExt, stream};
 use hoist_build::{Attestations, BuildResult, PruneOptions, dockerfile::describe::Description};
 use hoist_image::RemoveOptions;
 use hoist_link::Connection;
-use hoist_toolbox::Gather;
-use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{SortedMap, task::Tracked};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, service::Routes, transport::Server};
@@ -194,7 +193,8 @@ pub async fn carry_out(state: &State, solve: &Arc<Solve>, question: Question) ->
 
 fn wish(request: &SolveRequest, question: Question) -> Result<Wish, String> {
     let mut wish = attributes::frontend(question.attributes, &question.inputs)?;
-    let map = |attrs: &std::collections::HashMap<String, String>| attrs.clone().into_iter().into_map();
+    let map =
+        |attrs: &std::collections::HashMap<String, String>| attrs.clone().into_iter().collect::<SortedMap<_, _>>();
     let mut exporters: Vec<_> = request.exporters.iter().map(|one| (one.r#type.clone(), map(&one.attrs))).collect();
     if exporters.is_empty() && !request.exporter.is_empty() {
         exporters.push((request.exporter.clone(), map(&request.exporter_attrs)));
@@ -205,7 +205,7 @@ fn wish(request: &SolveRequest, question: Question) -> Result<Wish, String> {
         wish.order.attestations = Attestations::default();
     }
     let cache = request.cache.clone().unwrap_or_default();
-    let pair = |entry: CacheOptionsEntry| (entry.r#type, entry.attrs.into_iter().into_map());
+    let pair = |entry: CacheOptionsEntry| (entry.r#type, entry.attrs.into_iter().collect());
     attributes::add_caches(&mut wish.order.cache_to, cache.exports.into_iter().map(pair));
     let imports = cache.imports.into_iter().chain(question.caches);
     attributes::add_caches(&mut wish.order.cache_from, imports.map(pair));
@@ -263,7 +263,7 @@ fn version() -> BuildkitVersion {
 
 type Listened<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl Control for Service {
     type PruneStream = Listened<UsageRecord>;
     type StatusStream = Listened<StatusResponse>;

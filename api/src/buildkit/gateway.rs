@@ -46,7 +46,7 @@ impl Gateway {
     }
 }
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl LlbBridge for Gateway {
     async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PongResponse>, Status> {
         self.solve_of(&request).await?;

@@ -1,10 +1,6 @@
 //! Requests credentials, secrets and ssh agents from a client, limited to those that a build names.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-    sync::Arc,
-};
+use std::{path::Path, sync::Arc};
 
 use base64::Engine as _;
 use futures_util::{FutureExt, future::BoxFuture};
@@ -12,7 +8,10 @@ use hoist_build::{
     BuildError, Credentials, Keychain,
     dockerfile::{Dockerfile, Kind, MountKind, Plan},
 };
-use hoist_toolbox::task::{self, Tracked};
+use hoist_toolbox::{
+    SortedMap, SortedSet,
+    task::{self, Tracked},
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{UnixListener, UnixStream},
@@ -43,8 +42,8 @@ const FORWARD_AGENT: &str = "/moby.sshforward.v1.SSH/ForwardAgent";
 /// The secrets and ssh agents that a Dockerfile may use.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Needs {
-    pub secrets: BTreeSet<String>,
-    pub agents: BTreeSet<String>,
+    pub secrets: SortedSet<String>,
+    pub agents: SortedSet<String>,
 }
 
 impl Needs {
@@ -105,8 +104,8 @@ impl Keychain for ClientLogins {
 ///
 /// # Errors
 /// The client's, for example if it cannot read a file.
-pub async fn secrets(session: &Session, ids: &BTreeSet<String>) -> Result<BTreeMap<String, String>, ApiError> {
-    let mut found = BTreeMap::new();
+pub async fn secrets(session: &Session, ids: &SortedSet<String>) -> Result<SortedMap<String, String>, ApiError> {
+    let mut found = SortedMap::new();
     for id in ids.iter().filter(|_| session.offers(SECRET)) {
         match session.ask::<_, GetSecretResponse>(SECRET, GetSecretRequest { id: id.clone() }).await {
             Ok(answer) => drop(found.insert(id.clone(), base64::prelude::BASE64_STANDARD.encode(answer.data))),
@@ -123,10 +122,10 @@ pub async fn secrets(session: &Session, ids: &BTreeSet<String>) -> Result<BTreeM
 /// Fails if a socket cannot be created.
 pub async fn agents(
     session: &Arc<Session>,
-    ids: &BTreeSet<String>,
+    ids: &SortedSet<String>,
     dir: &Path,
-) -> Result<(BTreeMap<String, String>, Vec<AbortOnDropHandle<()>>), ApiError> {
-    let (mut sockets, mut tasks) = (BTreeMap::new(), Vec::new());
+) -> Result<(SortedMap<String, String>, Vec<AbortOnDropHandle<()>>), ApiError> {
+    let (mut sockets, mut tasks) = (SortedMap::new(), Vec::new());
     for (index, id) in ids.iter().enumerate().filter(|_| session.offers(FORWARD_AGENT)) {
         let check = session.ask::<_, CheckAgentResponse>(CHECK_AGENT, CheckAgentRequest { id: id.clone() });
         if check.await.is_err() {
@@ -192,9 +191,9 @@ mod tests {
             COPY --from=r2.io/c / /\nRUN --mount=type=secret,target=/run/t --mount=type=ssh,id=k true\n";
         let file = parse("Dockerfile", text.as_bytes()).unwrap();
         let local = Platform::host();
-        let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
+        let global = GlobalScope::new(&file, &SortedMap::new(), &local, &local).unwrap();
         let plan = Plan::new(&file, &global, [], None).unwrap();
-        let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
+        let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<SortedSet<_>>();
         assert_eq!(Needs::of(&file, &[plan]), Needs { secrets: set(&["s", "t"]), agents: set(&["default", "k"]) });
     }
 }

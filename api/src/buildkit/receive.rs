@@ -4,12 +4,12 @@
 //! says when it has received everything. The contents of files that were requested together arrive interleaved, so
 //! small files are buffered in memory and large ones are requested one at a time.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use hoist_build::context::{ContextStore, Entry, EntryKind, Lease, Manifest};
-use hoist_toolbox::task;
+use hoist_toolbox::{SortedMap, task};
 use tokio::{
     io::AsyncWriteExt,
     sync::mpsc::{Sender, channel},
@@ -374,11 +374,11 @@ pub async fn archive(session: &Session, path: &str, builds: &Builds) -> Result<t
 ///
 /// # Errors
 /// Errors of the client; 400 for a file that is too large.
-pub async fn texts(session: &Session, name: &str, wanted: &[String]) -> Result<BTreeMap<String, Bytes>, ApiError> {
+pub async fn texts(session: &Session, name: &str, wanted: &[String]) -> Result<SortedMap<String, Bytes>, ApiError> {
     let part = Part { name, only: wanted.to_vec(), excluded: Vec::new() };
     let mut transfer = Transfer::open(session, &part).await?;
-    let mut files: BTreeMap<String, Vec<u8>> = BTreeMap::new();
-    let mut links: BTreeMap<String, String> = BTreeMap::new();
+    let mut files: SortedMap<String, Vec<u8>> = SortedMap::new();
+    let mut links: SortedMap<String, String> = SortedMap::new();
     for (number, stat) in std::mem::take(&mut transfer.stats).into_iter().enumerate() {
         if stat.mode & LINK != 0 {
             links.insert(stat.path, stat.linkname);
@@ -401,7 +401,7 @@ pub async fn texts(session: &Session, name: &str, wanted: &[String]) -> Result<B
         }
     }
     transfer.end().await?;
-    let mut found = BTreeMap::new();
+    let mut found = SortedMap::new();
     for path in wanted {
         let mut at = normal(path);
         for _ in 0..16 {

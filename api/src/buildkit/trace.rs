@@ -1,6 +1,6 @@
 //! `POST /build` with `version=2`: the build's files come over a session, and its progress is returned as JSON lines.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     body::Body,
@@ -9,7 +9,7 @@ use axum::{
 };
 use base64::Engine as _;
 use bytes::Bytes;
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 use prost::Message;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ const UPLOAD: &str = "upload-request";
 struct Exporter {
     r#type: String,
     #[serde(default)]
-    attrs: Option<BTreeMap<String, String>>,
+    attrs: Option<SortedMap<String, String>>,
 }
 
 /// Handles a build of a client that supports only a part of BuildKit's protocol.
@@ -121,7 +121,7 @@ fn wish(headers: &HeaderMap, query: &Params) -> Result<Wish, ApiError> {
     let mut exporters: Vec<_> =
         exporters.into_iter().flatten().map(|one| (one.r#type, one.attrs.unwrap_or_default())).collect();
     if exporters.is_empty() {
-        exporters.push(("moby".to_owned(), BTreeMap::new()));
+        exporters.push(("moby".to_owned(), SortedMap::new()));
     }
     attributes::outputs(&mut wish, exporters).map_err(ApiError::bad_request)?;
     Ok(wish)

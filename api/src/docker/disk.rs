@@ -1,12 +1,10 @@
 //! `GET /system/df`.
 
-use std::collections::BTreeSet;
-
 use axum::extract::State as With;
 use hoist_engine::{Container, ListOptions};
 use hoist_image::{ImageSummary, ListFilter};
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 
 use super::{containers::list::sized_summary, images, volumes};
 use crate::json::Json;
@@ -25,7 +23,7 @@ use crate::{
 };
 
 pub async fn usage(With(state): With<State>, version: ApiVersion, params: Params) -> Result<Json<DiskUsage>, ApiError> {
-    let kinds: BTreeSet<&str> = params.all("type").into_set();
+    let kinds: SortedSet<&str> = params.all("type").collect();
     if let Some(bad) = kinds.iter().find(|kind| !matches!(**kind, "container" | "image" | "volume" | "build-cache")) {
         return Err(ApiError::bad_request(format!("unknown object type: {bad}")));
     }

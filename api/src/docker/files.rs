@@ -1,6 +1,6 @@
 //! `/secrets` and `/configs`.
 
-use std::{collections::BTreeMap, str::FromStr};
+use std::str::FromStr;
 
 use axum::{
     extract::{Path, State as With},
@@ -10,6 +10,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hoist_engine::Actor;
 use hoist_manager::control::{FileChange, StoredFile};
 use hoist_proto::spec::DriverChoice;
+use hoist_toolbox::SortedMap;
 
 use crate::json::Json;
 use crate::{
@@ -140,6 +141,6 @@ where
 }
 
 fn publish<T: StoredFile>(state: &State, action: &str, id: &str, name: &str) {
-    let attributes = BTreeMap::from([("name".to_owned(), name.to_owned())]);
+    let attributes = SortedMap::from([("name".to_owned(), name.to_owned())]);
     state.engine.events().publish(T::WORD, action, Actor { id: id.to_owned(), attributes });
 }

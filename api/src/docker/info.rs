@@ -1,11 +1,8 @@
 //! `GET /info`.
 
-use std::collections::BTreeMap;
-
 use axum::extract::State as With;
 use hoist_engine::{ListOptions, OciRuntime, Status};
-use hoist_toolbox::Gather;
-use hoist_toolbox::blocking;
+use hoist_toolbox::{SortedMap, blocking};
 
 use super::ping;
 use crate::json::Json;
@@ -33,8 +30,8 @@ pub async fn info(
     let facts = state.facts();
     let runtimes = state.engine.runtimes();
     let default_runtime = versioned.runtime(runtimes.default_name()).to_owned();
-    let mut known_runtimes: BTreeMap<String, RuntimeInfo> =
-        runtimes.list().into_iter().map(|(name, runtime)| (name, runtime_info(runtime))).into_map();
+    let mut known_runtimes: SortedMap<String, RuntimeInfo> =
+        runtimes.list().into_iter().map(|(name, runtime)| (name, runtime_info(runtime))).collect();
     if let Some(own) = known_runtimes.get(runtimes.default_name()).cloned() {
         known_runtimes.entry(default_runtime.clone()).or_insert(own);
     }
@@ -175,7 +172,7 @@ fn proxy(name: &str) -> String {
 fn registries(insecure: &[String], mirrors: &[String]) -> RegistryConfig {
     let (networks, hosts): (Vec<&String>, Vec<&String>) = insecure.iter().partition(|entry| entry.contains('/'));
     let own = IndexInfo { name: "docker.io".to_owned(), mirrors: mirrors.to_vec(), secure: true, official: true };
-    let mut index_configs = BTreeMap::from([("docker.io".to_owned(), own)]);
+    let mut index_configs = SortedMap::from([("docker.io".to_owned(), own)]);
     for host in hosts {
         index_configs.insert(host.clone(), IndexInfo { name: host.clone(), ..IndexInfo::default() });
     }

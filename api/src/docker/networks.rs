@@ -4,8 +4,6 @@ mod spanning;
 
 pub use spanning::to_leader;
 
-use std::collections::BTreeMap;
-
 use axum::{
     extract::{Path, State as With},
     http::StatusCode,
@@ -13,7 +11,7 @@ use axum::{
 use hoist_engine::Actor;
 use hoist_network::{Endpoint, Network, Subnet};
 use hoist_proto::spec::{IpamPool, IpamSpec, NetworkSpec, OVERLAY};
-use hoist_toolbox::Gather;
+use hoist_toolbox::{SortedMap, SortedSet};
 
 use crate::json::Json;
 use crate::{
@@ -136,7 +134,7 @@ fn show(network: &Network) -> dto::Network {
         ingress: spec.ingress,
         config_from: dto::ConfigFrom { network: spec.config_from.clone().unwrap_or_default() },
         config_only: spec.config_only,
-        containers: BTreeMap::new(),
+        containers: SortedMap::new(),
         options: spec.options.clone(),
         labels: spec.labels.clone(),
     }
@@ -147,7 +145,7 @@ fn show_ipam(spec: &IpamSpec, pools: &[IpamPool]) -> dto::Ipam {
         subnet: pool.subnet.clone().unwrap_or_default(),
         ip_range: pool.ip_range.clone().unwrap_or_default(),
         gateway: pool.gateway.map(|address| address.to_string()).unwrap_or_default(),
-        auxiliary: pool.aux_addresses.iter().map(|(name, ip)| (name.clone(), ip.to_string())).into_map(),
+        auxiliary: pool.aux_addresses.iter().map(|(name, ip)| (name.clone(), ip.to_string())).collect(),
     };
     dto::Ipam {
         driver: if spec.driver.is_empty() { "default".to_owned() } else { spec.driver.clone() },
@@ -197,7 +195,7 @@ fn spec(body: dto::Create) -> Result<NetworkSpec, ApiError> {
     };
     let mut pools = Vec::new();
     for pool in ipam.config {
-        let mut aux_addresses = BTreeMap::new();
+        let mut aux_addresses = SortedMap::new();
         for (name, address) in pool.auxiliary {
             aux_addresses.insert(name, parse("auxiliary address", &address)?);
         }
@@ -232,7 +230,7 @@ fn spec(body: dto::Create) -> Result<NetworkSpec, ApiError> {
 }
 
 fn publish(state: &State, action: &str, network: &Network) {
-    let attributes = BTreeMap::from([
+    let attributes = SortedMap::from([
         ("name".to_owned(), network.spec.name.clone()),
         ("type".to_owned(), driver(network).to_owned()),
     ]);
@@ -274,7 +272,7 @@ pub async fn disconnect(
 pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<dto::Pruned>, ApiError> {
     let filters = params.filters()?.only(&["label", "label!", "until"])?;
     let until = filters.until(state.now())?;
-    let used: std::collections::BTreeSet<String> = attached(&state).await?;
+    let used: SortedSet<String> = attached(&state).await?;
     let mut deleted = Vec::new();
     let wide = spanning::all(&state);
     // The routing mesh's network is kept even if it is unused: services that publish ports will need it.
@@ -298,14 +296,14 @@ pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<dto:
             deleted.push(network.spec.name);
         }
     }
-    let attributes = BTreeMap::from([("reclaimed".to_owned(), "0".to_owned())]);
+    let attributes = SortedMap::from([("reclaimed".to_owned(), "0".to_owned())]);
     state.engine.events().publish("network", "prune", Actor { id: String::new(), attributes });
     Ok(Json(dto::Pruned { networks_deleted: (!deleted.is_empty()).then_some(deleted) }))
 }
 
 /// Returns the networks, by name or id, that containers will use when they start.
-async fn attached(state: &State) -> Result<std::collections::BTreeSet<String>, ApiError> {
+async fn attached(state: &State) -> Result<SortedSet<String>, ApiError> {
     let options = hoist_engine::ListOptions { all: true, ..hoist_engine::ListOptions::default() };
     let containers = state.engine.list(options).await?;
-    Ok(containers.into_iter().flat_map(|one| one.spec.networks).map(|network| network.network).into_set())
+    Ok(containers.into_iter().flat_map(|one| one.spec.networks).map(|network| network.network).collect())
 }

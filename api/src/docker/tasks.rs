@@ -1,6 +1,6 @@
 //! `/tasks`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use axum::extract::{Path, State as With};
 use hoist_manager::control::Control;
@@ -8,7 +8,7 @@ use hoist_proto::{
     id::{NetworkId, ServiceId},
     spec::{ClusterNetwork, Service, Task, TaskState},
 };
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use crate::json::Json;
 use crate::{
@@ -44,8 +44,8 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
     } else {
         services.iter().flat_map(|service| control.tasks_of(service)).collect()
     };
-    let known: BTreeMap<ServiceId, Arc<Service>> =
-        control.services().into_iter().map(|service| (service.id.clone(), service)).into_map();
+    let known: SortedMap<ServiceId, Arc<Service>> =
+        control.services().into_iter().map(|service| (service.id.clone(), service)).collect();
     let fits = |task: &Arc<Task>| {
         let service = known.get(&task.service);
         let current = service.is_some_and(|service| service.spec_hash == task.spec_hash);
@@ -60,12 +60,12 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
 }
 
 /// Returns the networks that tasks can use, by id.
-fn networks(control: &Control) -> BTreeMap<NetworkId, Arc<ClusterNetwork>> {
-    control.networks().into_iter().map(|network| (network.id.clone(), network)).into_map()
+fn networks(control: &Control) -> SortedMap<NetworkId, Arc<ClusterNetwork>> {
+    control.networks().into_iter().map(|network| (network.id.clone(), network)).collect()
 }
 
 fn fits(task: &Task, service: Option<&Service>, filters: &Filters) -> bool {
-    let none = BTreeMap::new();
+    let none = SortedMap::new();
     let labels = service.map_or(&none, |service| &service.spec.labels);
     let desired = |wanted: &String| match wanted.as_str() {
         "running" => task.desired <= TaskState::Running,

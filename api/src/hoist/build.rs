@@ -18,9 +18,9 @@ use hoist_build::{
     },
 };
 use hoist_image::archive::{ArchiveOptions, archive as pack};
-use hoist_toolbox::blocking;
 use hoist_toolbox::json;
 use hoist_toolbox::task;
+use hoist_toolbox::{SortedMap, blocking};
 use serde::{Deserialize, Serialize};
 use tokio_util::io::SyncIoBridge;
 
@@ -216,7 +216,7 @@ pub async fn login(
 pub async fn checks(state: &State, order: &BuildOrder) -> Result<(Vec<check::Warning>, bool), BuildFailure> {
     let (file, global, plan) = build::plan(order).map_err(mistake)?;
     let ignore = IgnoreFile::parse(".dockerignore", &order.ignore).map_err(mistake)?;
-    let mut known = std::collections::BTreeMap::new();
+    let mut known = SortedMap::new();
     for stage in &plan.stages {
         if let dockerfile::Origin::Image { reference, .. } = &stage.base
             && let Ok(image) = state.engine.images().get(reference).await

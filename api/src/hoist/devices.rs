@@ -12,8 +12,8 @@ use axum::{
 };
 use hoist_device::{Device, Kind};
 use hoist_proto::spec::{DeviceFigures, DeviceProcess, DeviceUse};
-use hoist_toolbox::blocking;
 use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, blocking};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -43,7 +43,7 @@ struct Shown {
     mig_profile: String,
     parent: String,
     numa_node: Option<u32>,
-    links: std::collections::BTreeMap<String, u32>,
+    links: SortedMap<String, u32>,
     shares: u32,
     set_aside: Option<String>,
     /// Whether it was set aside because of a fault.

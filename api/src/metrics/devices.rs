@@ -1,7 +1,7 @@
 //! Metrics of devices that are measured, and of the containers that use them.
 
 use hoist_proto::spec::{DeviceFigures, DeviceUse};
-use hoist_toolbox::blocking;
+use hoist_toolbox::{SortedSet, blocking};
 
 use super::Page;
 use crate::{State, error::ApiError};
@@ -77,7 +77,7 @@ pub(super) async fn write(page: &mut Page, state: &State) -> Result<(), ApiError
 /// Writes the metrics of containers, labelled with their service, job and user if they have one.
 async fn holders(page: &mut Page, state: &State, inventory: &hoist_device::Inventory) {
     let devices = state.engine.devices();
-    let mut holders = std::collections::BTreeSet::new();
+    let mut holders = SortedSet::new();
     for kind in &inventory.kinds {
         for device in &kind.devices {
             holders.extend(devices.holds(&kind.name, &device.name).into_iter().map(|hold| hold.holder));

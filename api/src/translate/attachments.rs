@@ -1,17 +1,18 @@
 //! The networks of a task with its addresses there, in the format that reverse proxies read.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc};
 
 use hoist_proto::{
     id::NetworkId,
     spec::{ClusterNetwork, IpamPool, Task},
 };
+use hoist_toolbox::SortedMap;
 use serde_json::{Value, json};
 
 use super::time;
 
 /// Returns a task's `NetworksAttachments`: one for each network that spans nodes, including the routing mesh's.
-pub fn attachments(task: &Task, networks: &BTreeMap<NetworkId, Arc<ClusterNetwork>>) -> Vec<Value> {
+pub fn attachments(task: &Task, networks: &SortedMap<NetworkId, Arc<ClusterNetwork>>) -> Vec<Value> {
     let known = task.addresses.iter().filter_map(|given| Some((given, networks.get(&given.network)?)));
     let one = |(given, network): (&hoist_proto::spec::NetworkAddresses, &Arc<ClusterNetwork>)| {
         let pools = network.allocation.as_ref().map_or(&network.spec.ipam.pools, |allocation| &allocation.pools);

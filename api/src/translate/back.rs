@@ -1,12 +1,10 @@
 //! Converts a container's spec to `Config` and `HostConfig`, as Docker's inspect shows them.
 
-use std::collections::BTreeMap;
-
 use hoist_engine::Container;
 use hoist_proto::spec::{
     ContainerSpec, Mount, MountKind, NamespaceMode, NetworkMode, Noted, PortSpec, RestartPolicy, SeccompChoice,
 };
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use crate::{
     dto::{
@@ -46,12 +44,12 @@ pub fn config(container: &Container, version: ApiVersion) -> Config {
     // says so.
     let unsaid = || Noted { attached: [spec.open_stdin && spec.stdin_once, true, true], ..Noted::default() };
     let noted = spec.noted.clone().unwrap_or_else(unsaid);
-    let volumes: BTreeMap<String, Empty> = effective
+    let volumes: SortedMap<String, Empty> = effective
         .volumes
         .iter()
         .chain(spec.mounts.iter().filter(|mount| is_anonymous(mount)).map(|mount| &mount.target))
         .map(|path| (path.clone(), Empty {}))
-        .into_map();
+        .collect();
     Config {
         hostname: effective.hostname.clone(),
         domainname: spec.domainname.clone().unwrap_or_default(),
@@ -59,7 +57,7 @@ pub fn config(container: &Container, version: ApiVersion) -> Config {
         attach_stdin: noted.attached[0],
         attach_stdout: noted.attached[1],
         attach_stderr: noted.attached[2],
-        exposed_ports: effective.exposed_ports.iter().map(|port| (port.clone(), Empty {})).into_map(),
+        exposed_ports: effective.exposed_ports.iter().map(|port| (port.clone(), Empty {})).collect(),
         tty: spec.tty,
         open_stdin: spec.open_stdin,
         stdin_once: spec.stdin_once,
@@ -441,7 +439,7 @@ mod tests {
         assert_eq!(host.network_mode, "web");
         assert_eq!(host.masked_paths, Some(vec![]));
         assert_eq!(host.readonly_paths.as_ref().map(Vec::len), Some(5));
-        let volumes: BTreeMap<String, Empty> = [("/anon".to_owned(), Empty {})].into();
+        let volumes: SortedMap<String, Empty> = [("/anon".to_owned(), Empty {})].into();
         let again = serde_json::json!({"Image": "x", "HostConfig": host, "Volumes": volumes}).to_string();
         let mut again = ask(&again);
         // Defaults are shown explicitly, and requesting them is the same as leaving them out.

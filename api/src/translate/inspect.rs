@@ -1,15 +1,12 @@
 //! Converts a container to the formats of inspect and lists.
 
-use std::collections::BTreeMap;
-
 use hoist_engine::{Container, HealthStatus, State, Status};
 use hoist_network::Endpoint;
 use hoist_proto::{
     clock::Timestamp,
     spec::{NetworkAttachment, NetworkMode},
 };
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 
 use super::{back, time};
 use crate::{
@@ -47,7 +44,7 @@ pub fn inspect(container: &Container, version: ApiVersion) -> Inspect {
         exec_ids: Some(container.execs.iter().map(ToString::to_string).collect::<Vec<_>>())
             .filter(|ids| !ids.is_empty()),
         host_config: back::host_config(&container.spec),
-        graph_driver: dto::GraphDriver { name: "overlay2".to_owned(), data: BTreeMap::new() },
+        graph_driver: dto::GraphDriver { name: "overlay2".to_owned(), data: SortedMap::new() },
         size_rw: None,
         size_root_fs: None,
         mounts: mounts(container),
@@ -123,7 +120,7 @@ pub fn ports(container: &Container) -> PortMap {
     if !container.state.status.is_up() {
         return PortMap::new();
     }
-    let mut map: PortMap = container.effective.exposed_ports.iter().map(|port| (port.clone(), None)).into_map();
+    let mut map: PortMap = container.effective.exposed_ports.iter().map(|port| (port.clone(), None)).collect();
     for port in &container.ports {
         let key = format!("{}/{}", port.container_port, port.protocol);
         map.entry(key)
@@ -135,17 +132,17 @@ pub fn ports(container: &Container) -> PortMap {
 }
 
 /// Returns the connections by network: the requested settings, completed with the actual ones.
-pub fn networks(container: &Container, version: ApiVersion) -> BTreeMap<String, EndpointSettings> {
+pub fn networks(container: &Container, version: ApiVersion) -> SortedMap<String, EndpointSettings> {
     let alone = match &container.spec.network_mode {
         NetworkMode::None => Some("none"),
         NetworkMode::Host => Some("host"),
-        NetworkMode::Container(_) => return BTreeMap::new(),
+        NetworkMode::Container(_) => return SortedMap::new(),
         NetworkMode::Networks => None,
     };
-    let mut map: BTreeMap<String, EndpointSettings> = match alone {
+    let mut map: SortedMap<String, EndpointSettings> = match alone {
         Some(name) => [(name.to_owned(), EndpointSettings::default())].into(),
         None if container.spec.networks.is_empty() => [("bridge".to_owned(), EndpointSettings::default())].into(),
-        None => container.spec.networks.iter().map(|asked| (asked.network.clone(), wish(asked))).into_map(),
+        None => container.spec.networks.iter().map(|asked| (asked.network.clone(), wish(asked))).collect(),
     };
     for endpoint in &container.endpoints {
         // The request may have named the network by its id.
@@ -213,7 +210,7 @@ fn outcome(
 
 /// Repeats the settings of the default network. Version 1.52 has removed them, but most scripts still read them, as in
 /// `{{.NetworkSettings.IPAddress}}`.
-fn legacy(networks: &BTreeMap<String, EndpointSettings>) -> dto::LegacyNetworkSettings {
+fn legacy(networks: &SortedMap<String, EndpointSettings>) -> dto::LegacyNetworkSettings {
     let settings = networks.get("bridge").cloned().unwrap_or_default();
     dto::LegacyNetworkSettings {
         endpoint_id: settings.endpoint_id,
@@ -252,7 +249,7 @@ pub fn summary(container: &Container, now: Timestamp, version: ApiVersion) -> Su
             annotations: if version >= ApiVersion(1, 46) {
                 container.spec.annotations.clone()
             } else {
-                BTreeMap::new()
+                SortedMap::new()
             },
         },
         network_settings: dto::SummaryNetworks { networks: networks(container, version) },

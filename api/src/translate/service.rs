@@ -1,11 +1,12 @@
 //! Converts the API's `ServiceSpec` to the cluster's.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use hoist_proto::spec::{
     EndpointMode, FailureAction, Logging, NetworkAttachment, NetworkMode, Placement, PlacementStrategy, PortSpec,
     PublishMode, Resources, RestartCondition, ServiceMode, ServiceRestart, ServiceSpec, UpdateConfig, UpdateOrder,
 };
+use hoist_toolbox::SortedMap;
 
 use super::{
     create::{parsed, text},
@@ -19,7 +20,7 @@ pub struct Around<'a> {
     /// The current spec of the service: what the client has not changed is kept.
     pub base: Option<&'a ServiceSpec>,
     /// Ids of `host`, `none` and `bridge` on this machine, with their names.
-    pub predefined: &'a BTreeMap<String, String>,
+    pub predefined: &'a SortedMap<String, String>,
 }
 
 /// Converts the body of a create or update request to a spec.
@@ -34,7 +35,7 @@ pub fn service(body: dto::ServiceSpec, around: Around<'_>) -> Result<ServiceSpec
     }
 }
 
-fn definition(body: dto::ServiceSpec, predefined: &BTreeMap<String, String>) -> Result<ServiceSpec, ApiError> {
+fn definition(body: dto::ServiceSpec, predefined: &SortedMap<String, String>) -> Result<ServiceSpec, ApiError> {
     let template = body.task_template;
     refuse_runtimes(&template)?;
     let mode = mode(body.mode)?;
@@ -116,7 +117,7 @@ fn mode(mode: dto::Mode) -> Result<ServiceMode, ApiError> {
 
 fn networks(
     listed: Vec<dto::NetworkTarget>,
-    predefined: &BTreeMap<String, String>,
+    predefined: &SortedMap<String, String>,
     mode: &mut NetworkMode,
     networks: &mut Vec<NetworkAttachment>,
 ) -> Result<(), ApiError> {

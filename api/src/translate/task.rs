@@ -1,11 +1,12 @@
 //! Converts a task to the API's format.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use hoist_proto::{
     id::NetworkId,
     spec::{ClusterNetwork, PublishMode, Task, TaskState},
 };
+use hoist_toolbox::SortedMap;
 
 use serde_json::json;
 
@@ -16,7 +17,7 @@ use crate::dto::{
 };
 
 /// Converts a task. `job` says whether it is meant to end.
-pub fn task(task: &Task, job: bool, networks: &BTreeMap<NetworkId, Arc<ClusterNetwork>>) -> dto::Task {
+pub fn task(task: &Task, job: bool, networks: &SortedMap<NetworkId, Arc<ClusterNetwork>>) -> dto::Task {
     let status = &task.status;
     let has_container = status.container_id.is_some() || status.exit_code.is_some();
     let container = has_container.then(|| dto::ContainerStatus {
@@ -30,7 +31,7 @@ pub fn task(task: &Task, job: bool, networks: &BTreeMap<NetworkId, Arc<ClusterNe
         created_at: time::moment(Some(task.meta.created)),
         updated_at: time::moment(Some(task.meta.updated)),
         name: String::new(),
-        labels: BTreeMap::new(),
+        labels: SortedMap::new(),
         spec: service_back::task_spec(&task.spec),
         service_id: task.service.to_string(),
         slot: task.slot,

@@ -8,7 +8,6 @@ mod definition;
 mod files;
 pub(crate) mod guard;
 
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -16,6 +15,7 @@ use std::process::Command;
 
 use fs_err as fs;
 use hoist_image::Platform;
+use hoist_toolbox::SortedMap;
 
 use crate::args::{Build, Pull, Registry};
 use crate::container::plan::APT;
@@ -116,7 +116,7 @@ pub(crate) fn pull(args: Pull) -> Result<u8> {
 pub(crate) fn build(args: Build) -> Result<u8> {
     let target = args.target.strip_prefix("./").unwrap_or(&args.target).to_owned();
     check_target(&target, args.force)?;
-    let mut given = BTreeMap::new();
+    let mut given = SortedMap::new();
     if let Some(path) = &args.build_arg_file
         && !script::follow_file(&fs::read_to_string(path)?, &mut given)
     {

@@ -5,7 +5,6 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use hoist_toolbox::Gather;
 use hoist_toolbox::Order;
 
 use super::app;
@@ -99,7 +98,7 @@ impl Request {
             host.insert("LANG".into(), "C".into());
         }
         let text = |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
-        let of_host: Variables = std::env::vars_os().filter_map(text).into_map();
+        let of_host: Variables = std::env::vars_os().filter_map(text).collect();
         for path in &flags.env_file {
             let text = fs_err::read_to_string(path)?;
             let found = script::assigned(&text, &of_host)
@@ -205,7 +204,7 @@ fn assignments(text: &str) -> Result<Variables> {
             }
         }
     }
-    Ok(found.into_iter().into_map())
+    Ok(found.into_iter().collect())
 }
 
 /// Adds the variables that the image's scripts set.

@@ -4,13 +4,13 @@
 //! image's files are mounted one by one, or an overlay if there are many. Everything else is unchanged and as fast as
 //! before.
 
-use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
 use fs_err as fs;
+use hoist_toolbox::SortedMap;
 use rustix::mount::{MountFlags, mount};
 
 use super::root::{NEW, bind, make_read_only};
@@ -78,7 +78,7 @@ pub(crate) fn find(root: &Path, path: &Path) -> Result<Found> {
 }
 
 /// The missing mount points of each directory, each with whether it must be a directory.
-pub(super) type Missing = BTreeMap<PathBuf, Vec<(PathBuf, bool)>>;
+pub(super) type Missing = SortedMap<PathBuf, Vec<(PathBuf, bool)>>;
 
 /// Creates mount points in a writable directory.
 pub(super) fn create(at: &Path, places: &[(PathBuf, bool)]) -> Result<()> {

@@ -4,7 +4,7 @@
 //! in the same fragment block together, so that each such block is decompressed once, and large files in parts. Links
 //! come last, so that no path can lead through one of them out of the directory.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
@@ -12,7 +12,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
 
 use super::read::{Data, FileData, Inode, Kind};
@@ -139,7 +139,7 @@ fn walk(image: &Reader, target: &Path) -> Result<Tree, SquashError> {
 
 /// Divides the files into work, in the order in which their data is stored.
 fn plan(tree: &Tree, data: &Data) -> Result<Vec<Job>, SquashError> {
-    let mut shared: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
+    let mut shared: SortedMap<u32, Vec<usize>> = SortedMap::new();
     let (mut jobs, mut single) = (Vec::new(), Vec::new());
     for (index, file) in tree.files.iter().enumerate() {
         match file.data.fragment {

@@ -1,8 +1,6 @@
 //! Encodes names and filters for URLs.
 
-use std::collections::BTreeMap;
-
-use hoist_toolbox::percent;
+use hoist_toolbox::{SortedMap, percent};
 
 use crate::failure::Failure;
 
@@ -18,7 +16,7 @@ pub fn query_value(text: &str) -> String {
 
 /// Converts `--filter key=value` flags to the API's `filters` parameter. Returns `None` if there are none.
 pub fn filters(flags: &[String]) -> Result<Option<String>, Failure> {
-    let mut map: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let mut map: SortedMap<String, Vec<&str>> = SortedMap::new();
     for flag in flags {
         let (key, value) = flag
             .split_once('=')

@@ -2,7 +2,6 @@
 
 use std::{path::Path, time::Duration};
 
-use hoist_toolbox::Gather;
 use hoist_toolbox::Order;
 use serde_json::Value;
 
@@ -147,7 +146,7 @@ async fn images(client: &Client) -> Names {
 /// Returns the services of the compose files in this directory.
 fn compose() -> Option<Names> {
     let env = std::env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)));
-    let options = hoist_compose::LoadOptions { env: env.into_map(), ..hoist_compose::LoadOptions::new(here()) };
+    let options = hoist_compose::LoadOptions { env: env.collect(), ..hoist_compose::LoadOptions::new(here()) };
     let project = hoist_compose::load(&options).ok()?.project;
     let image = |service: &hoist_compose::model::Service| service.image.clone().unwrap_or_default();
     Some(project.services.iter().map(|(name, service)| (name.clone(), image(service))).collect())

@@ -1,14 +1,13 @@
 //! Reads and writes the files of contexts.
 
 use std::{
-    collections::BTreeMap,
     io::ErrorKind,
     path::{Path, PathBuf},
 };
 
-use hoist_toolbox::Order;
 use hoist_toolbox::Replace;
 use hoist_toolbox::json;
+use hoist_toolbox::{Order, SortedMap};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -23,7 +22,7 @@ pub const DEFAULT: &str = "default";
 pub struct Meta {
     pub name: String,
     pub metadata: Notes,
-    pub endpoints: BTreeMap<String, Endpoint>,
+    pub endpoints: SortedMap<String, Endpoint>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

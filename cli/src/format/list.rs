@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use hoist_toolbox::SortedMap;
 use indexmap::IndexMap;
 
 use super::{Template, Value, table};
@@ -28,7 +29,7 @@ impl Row {
     }
 
     /// Sets `Labels` as text, and the method `Label`.
-    pub fn labels(mut self, labels: &std::collections::BTreeMap<String, String>) -> Self {
+    pub fn labels(mut self, labels: &SortedMap<String, String>) -> Self {
         let text: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         self.0.insert("Labels".to_owned(), text.join(",").into());
         let labels = labels.clone();
@@ -167,7 +168,7 @@ mod tests {
     };
 
     fn rows() -> Vec<Row> {
-        let labels = std::collections::BTreeMap::from([("a.b-c".to_owned(), "d".to_owned())]);
+        let labels = SortedMap::from([("a.b-c".to_owned(), "d".to_owned())]);
         vec![
             Row::new().set("ID", "1").set("Name", "web").labels(&labels),
             Row::new().set("ID", "22").set("Name", "db").labels(&labels),

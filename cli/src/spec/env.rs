@@ -1,11 +1,8 @@
 //! Environment variables, labels and other `KEY=VALUE` flags.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use super::{SpecError, Surroundings};
 
@@ -56,8 +53,8 @@ pub fn labels(
     flags: &[String],
     files: &[PathBuf],
     around: &Surroundings,
-) -> Result<BTreeMap<String, String>, SpecError> {
-    let mut all = BTreeMap::new();
+) -> Result<SortedMap<String, String>, SpecError> {
+    let mut all = SortedMap::new();
     for file in files {
         for (_, line) in lines("label-file", file, around)? {
             let (key, value) = line.split_once('=').unwrap_or((&line, ""));
@@ -79,7 +76,7 @@ pub fn key_values(
     flag: &'static str,
     values: &[String],
     separator: char,
-) -> Result<BTreeMap<String, String>, SpecError> {
+) -> Result<SortedMap<String, String>, SpecError> {
     values
         .iter()
         .map(|text| {
@@ -89,7 +86,7 @@ pub fn key_values(
             }
             Ok((key.to_owned(), value.to_owned()))
         })
-        .try_into_map()
+        .collect()
 }
 
 /// Returns the lines of a file with their numbers, without comments and empty lines.

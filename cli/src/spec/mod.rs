@@ -28,7 +28,6 @@ pub use resources::{restart_policy, update};
 pub use surroundings::Surroundings;
 
 use hoist_docker::dto::{Empty, config::Config, endpoint::NetworkingConfig, host_config::HostConfig};
-use hoist_toolbox::Gather;
 
 use crate::args::create::{CreateFlags, WindowsFlags};
 
@@ -47,7 +46,7 @@ pub fn container(flags: &CreateFlags, around: &Surroundings) -> Result<Config, S
     ports::apply(&flags.network, &mut config, &mut host)?;
     let volumes = volume::apply(&flags.storage, &mut host, around)?;
     if !volumes.is_empty() {
-        config.volumes = Some(volumes.into_iter().map(|path| (path, Empty {})).into_map());
+        config.volumes = Some(volumes.into_iter().map(|path| (path, Empty {})).collect());
     }
     resources::apply(&flags.resources, &mut host)?;
     security::apply(&flags.security, &mut host, around)?;

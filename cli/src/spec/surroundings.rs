@@ -1,16 +1,13 @@
 //! The environment of a command line: variables, files, the working directory and the user.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 /// The environment of a command line. Tests can replace parts of it.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
-    env: Option<BTreeMap<String, String>>,
+    env: Option<SortedMap<String, String>>,
     directory: Option<PathBuf>,
     person: Option<Person>,
 }
@@ -52,12 +49,12 @@ impl Surroundings {
     }
 
     /// Returns all variables whose names and values are text.
-    pub fn all(&self) -> BTreeMap<String, String> {
+    pub fn all(&self) -> SortedMap<String, String> {
         self.env.clone().unwrap_or_else(|| {
             let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
                 Some((name.into_string().ok()?, value.into_string().ok()?))
             };
-            std::env::vars_os().filter_map(text).into_map()
+            std::env::vars_os().filter_map(text).collect()
         })
     }
 

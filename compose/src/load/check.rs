@@ -1,7 +1,8 @@
 //! Checks what the schema cannot express: references must exist, and keys must not contradict each other.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
+
+use hoist_toolbox::SortedSet;
 
 use super::node::{Entries, Mark, Node};
 use super::report::Report;
@@ -51,7 +52,7 @@ pub(super) fn check(tree: &Node, report: &mut Report) {
 }
 
 /// Returns the services that a command on these needs; `None` means all of them.
-pub(super) fn needed(tree: &Node, names: &[String]) -> Option<BTreeSet<String>> {
+pub(super) fn needed(tree: &Node, names: &[String]) -> Option<SortedSet<String>> {
     if names.is_empty() {
         return None;
     }
@@ -59,7 +60,7 @@ pub(super) fn needed(tree: &Node, names: &[String]) -> Option<BTreeSet<String>> 
     let texts = |node: Option<&Node>| -> Vec<String> {
         node.and_then(Node::as_seq).unwrap_or_default().iter().filter_map(Node::text).collect()
     };
-    let mut needed = BTreeSet::new();
+    let mut needed = SortedSet::new();
     let mut queue = names.to_vec();
     while let Some(name) = queue.pop() {
         let Some(service) = tree.at(["services", &name]) else { continue };

@@ -1,5 +1,6 @@
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+
+use hoist_toolbox::SortedMap;
 
 /// One file to load.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +57,7 @@ pub struct LoadOptions {
     /// How to treat services that cannot be started.
     pub faults: Faults,
     /// The process's environment. It overrides all files.
-    pub env: BTreeMap<String, String>,
+    pub env: SortedMap<String, String>,
     /// Files with variables (`--env-file`). If empty, those in `COMPOSE_ENV_FILES`, or otherwise `.env` in the
     /// project's directory, if it exists.
     pub env_files: Vec<PathBuf>,
@@ -83,7 +84,7 @@ impl LoadOptions {
             profiles: Vec::new(),
             services: Vec::new(),
             faults: Faults::Refuse,
-            env: BTreeMap::new(),
+            env: SortedMap::new(),
             env_files: Vec::new(),
             interpolate: true,
             resolve_paths: true,

@@ -1,9 +1,8 @@
 //! Collects errors and warnings, so that all of them are reported at once.
 
-use std::collections::BTreeSet;
 use std::path::{Path as FsPath, PathBuf};
 
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedSet};
 
 use super::node::Mark;
 use super::options::Faults;
@@ -102,8 +101,8 @@ impl Report {
     }
 
     /// Ignores errors in services that will not be started, and returns those services.
-    pub fn pass_over(&mut self, faults: Faults, is_needed: impl Fn(&str) -> bool) -> BTreeSet<String> {
-        let mut passed = BTreeSet::new();
+    pub fn pass_over(&mut self, faults: Faults, is_needed: impl Fn(&str) -> bool) -> SortedSet<String> {
+        let mut passed = SortedSet::new();
         for found in std::mem::take(&mut self.errors) {
             match &found.service {
                 Some(service) if faults == Faults::PassOver || !is_needed(service) => {

@@ -1,6 +1,6 @@
 //! The order in which services start, according to their dependencies.
 
-use std::collections::{BTreeMap, BTreeSet};
+use hoist_toolbox::{SortedMap, SortedSet};
 
 use super::Project;
 use crate::diagnostic::circle;
@@ -32,8 +32,8 @@ impl Project {
     /// enabled are ignored.
     pub fn dependency_order(&self) -> Result<DependencyOrder, CycleError> {
         let enabled = |name: &&String| self.services.contains_key(*name);
-        let mut waits_for: BTreeMap<&str, usize> = BTreeMap::new();
-        let mut wanted_by: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut waits_for: SortedMap<&str, usize> = SortedMap::new();
+        let mut wanted_by: SortedMap<&str, Vec<&str>> = SortedMap::new();
         for (name, service) in &self.services {
             let mut count = 0;
             for dependency in service.depends_on.keys().filter(enabled) {
@@ -45,7 +45,7 @@ impl Project {
         let mut layers = Vec::new();
         let mut ready: Vec<&str> = waits_for.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();
         while !ready.is_empty() {
-            let mut next = BTreeSet::new();
+            let mut next = SortedSet::new();
             for name in &ready {
                 waits_for.remove(name);
                 for dependent in wanted_by.get(name).into_iter().flatten() {
@@ -67,7 +67,7 @@ impl Project {
     }
 
     /// Returns a cycle among services that all wait for another one of them.
-    fn circle_from<'a>(&'a self, start: &'a str, waiting: &BTreeMap<&str, usize>) -> CycleError {
+    fn circle_from<'a>(&'a self, start: &'a str, waiting: &SortedMap<&str, usize>) -> CycleError {
         let mut path: Vec<&str> = Vec::new();
         let mut next = Some(start);
         while let Some(name) = next {

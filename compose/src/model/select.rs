@@ -1,9 +1,6 @@
 //! Profiles, and the selection of some of a project's services.
 
-use std::collections::BTreeSet;
-
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedSet};
 
 use super::{MountKind, Project, Service};
 
@@ -79,22 +76,22 @@ impl Project {
     /// Drops networks, volumes, secrets, configs and models that no enabled service uses.
     pub fn without_unused_resources(mut self) -> Project {
         let services = || self.services.values();
-        let networks: BTreeSet<&String> = services().flat_map(|service| service.networks.keys()).into_set();
-        let volumes: BTreeSet<&String> = services()
+        let networks: SortedSet<&String> = services().flat_map(|service| service.networks.keys()).collect();
+        let volumes: SortedSet<&String> = services()
             .flat_map(|service| &service.volumes)
             .filter(|mount| mount.kind == MountKind::Volume)
             .filter_map(|mount| mount.source.as_ref())
-            .into_set();
+            .collect();
         let building = || services().filter_map(|service| service.build.as_ref());
-        let secrets: BTreeSet<&String> = services()
+        let secrets: SortedSet<&String> = services()
             .flat_map(|service| &service.secrets)
             .chain(building().flat_map(|build| &build.secrets))
             .map(|file| &file.source)
-            .into_set();
-        let configs: BTreeSet<&String> =
-            services().flat_map(|service| &service.configs).map(|file| &file.source).into_set();
-        let models: BTreeSet<&String> = services().flat_map(|service| service.models.keys()).into_set();
-        let unused = |names: Vec<&String>, used: &BTreeSet<&String>| -> Vec<String> {
+            .collect();
+        let configs: SortedSet<&String> =
+            services().flat_map(|service| &service.configs).map(|file| &file.source).collect();
+        let models: SortedSet<&String> = services().flat_map(|service| service.models.keys()).collect();
+        let unused = |names: Vec<&String>, used: &SortedSet<&String>| -> Vec<String> {
             names.into_iter().filter(|name| !used.contains(name)).cloned().collect()
         };
         let gone = [
@@ -139,7 +136,7 @@ impl Project {
             return Ok(self);
         }
         let mut project = self.with_targets_enabled(names)?;
-        let mut keep = BTreeSet::new();
+        let mut keep = SortedSet::new();
         let mut queue: Vec<String> = names.to_vec();
         while let Some(name) = queue.pop() {
             if let Some(service) = project.services.get(&name)

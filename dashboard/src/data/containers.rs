@@ -1,7 +1,7 @@
 //! All containers: this machine's own, and those of the cluster's tasks on other nodes.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     sync::Arc,
 };
 
@@ -13,8 +13,7 @@ use hoist_proto::{
     label,
     spec::{Health, Protocol, Task, TaskState},
 };
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 
 use crate::{
     app::App,
@@ -190,10 +189,10 @@ fn own_node(app: &App) -> Option<(NodeId, String)> {
 }
 
 /// Returns the names of the cluster's nodes; none while this machine is alone.
-pub fn node_names(app: &App) -> BTreeMap<NodeId, String> {
+pub fn node_names(app: &App) -> SortedMap<NodeId, String> {
     let control = app.state.member.control().filter(|_| app.state.member.is_active());
     let nodes = control.map(|control| control.nodes()).unwrap_or_default();
-    nodes.into_iter().map(|node| (node.id.clone(), node.called().to_owned())).into_map()
+    nodes.into_iter().map(|node| (node.id.clone(), node.called().to_owned())).collect()
 }
 
 /// Describes a container of this machine.
@@ -323,7 +322,7 @@ pub fn task_state(task: &Task) -> (Tone, String) {
 }
 
 /// Describes a task whose container is on another node, or does not exist yet.
-pub fn elsewhere(task: &Task, nodes: &BTreeMap<NodeId, String>, now: Timestamp) -> One {
+pub fn elsewhere(task: &Task, nodes: &SortedMap<NodeId, String>, now: Timestamp) -> One {
     let (tone, state) = task_state(task);
     let container = task.status.container_id.as_deref();
     let project = task.project.as_deref().unwrap_or_default();
@@ -395,7 +394,7 @@ mod tests {
             status: TaskStatus { at: Timestamp::UNIX_EPOCH, ..TaskStatus::default() },
             start_after: None,
             restarts: 0,
-            started_with: BTreeMap::new(),
+            started_with: SortedMap::new(),
             addresses: Vec::new(),
             devices: Vec::new(),
             signal: None,
@@ -421,7 +420,7 @@ mod tests {
         task.status.state = TaskState::Running;
         assert_eq!(task_state(&task), (Tone::Good, "running".into()));
         (task.status.exit_code, task.status.restart_count) = (Some(1), 3);
-        let one = elsewhere(&task, &BTreeMap::new(), Timestamp::UNIX_EPOCH);
+        let one = elsewhere(&task, &SortedMap::new(), Timestamp::UNIX_EPOCH);
         assert_eq!((one.state.as_str(), one.trouble.as_deref()), ("restarting (1)", Some("restarted 3 times")));
         assert!(one.restarts && !one.is_up);
     }

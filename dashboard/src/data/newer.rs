@@ -2,7 +2,7 @@
 //! somebody looks at a page that shows it.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::HashMap,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -10,7 +10,7 @@ use std::{
 use futures_util::{StreamExt, stream};
 use hoist_api::error::ApiError;
 use hoist_image::{ListFilter, Reference};
-use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{SortedMap, SortedSet, task::Tracked};
 use tokio::time::Instant;
 
 use crate::app::App;
@@ -40,7 +40,7 @@ pub struct Answers(Mutex<Known>);
 struct Known {
     /// When they were asked last.
     asked: Option<Instant>,
-    answers: BTreeMap<String, Newer>,
+    answers: SortedMap<String, Newer>,
 }
 
 impl Answers {
@@ -93,7 +93,7 @@ impl App {
 pub async fn ask(app: &App) -> Result<usize, ApiError> {
     app.newer.known().asked = Some(Instant::now());
     let containers = app.containers().await;
-    let mut used: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut used: SortedMap<String, SortedSet<String>> = SortedMap::new();
     for container in containers.iter() {
         used.entry(container.image.clone()).or_default().insert(container.image_id.clone());
     }
@@ -123,7 +123,7 @@ pub async fn ask(app: &App) -> Result<usize, ApiError> {
         });
     }
     let mut answers = stream::iter(questions).buffer_unordered(AT_ONCE);
-    let mut heard = BTreeMap::new();
+    let mut heard = SortedMap::new();
     while let Some((name, known, answer)) = answers.next().await {
         let newer = match answer {
             Ok(Ok(digest)) if known.iter().all(|known| known.contains(&digest.to_string())) => Newer::No,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::device::Devices;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 use serde_json::Value;
 
 use crate::{
@@ -53,7 +53,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     };
     let is_gpu = |device: &&Value| device["Capabilities"].as_array().into_iter().flatten().any(|one| one == "gpu");
     let gpus: Vec<&Value> = listed.devices.iter().filter(is_gpu).collect();
-    let nodes = gpus.iter().map(|gpu| text(gpu, "Node")).into_set().len();
+    let nodes = gpus.iter().map(|gpu| text(gpu, "Node")).collect::<SortedSet<_>>().len();
     let holds = gpu_day::holds(&app);
     let holders = Holders::of(&holds);
     let days = app.samples.gpus(|tracks| {

@@ -1,14 +1,11 @@
 //! `GET /images`: the images of this machine, and whether newer ones exist.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-};
+use std::{collections::HashMap, sync::Arc};
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_image::{ListFilter, Reference};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 
 use crate::{
     app::App,
@@ -47,7 +44,7 @@ fn with_tag(name: &str) -> String {
 /// Says which projects use an image that has a newer version.
 fn projects(containers: &[One], image: &str) -> String {
     let uses = |one: &&One| !one.project.is_empty() && with_tag(&one.image) == image;
-    let projects: BTreeSet<&str> = containers.iter().filter(uses).map(|one| one.project.as_str()).into_set();
+    let projects: SortedSet<&str> = containers.iter().filter(uses).map(|one| one.project.as_str()).collect();
     match projects.into_iter().collect::<Vec<_>>().as_slice() {
         [] => String::new(),
         [one] => format!("update project {one}"),

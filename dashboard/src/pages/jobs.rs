@@ -1,6 +1,6 @@
 //! `/jobs`: the queue, why jobs wait, and who has used how much.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use askama::Template;
 use axum::{
@@ -13,7 +13,7 @@ use hoist_proto::{
     clock::Timestamp,
     spec::{Caller, Job, JobState, UsageRow},
 };
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 
 use super::services;
 use crate::{
@@ -209,7 +209,7 @@ fn waits(jobs: &[Job]) -> Bars {
 fn usage(rows: &[UsageRow], now: Timestamp) -> Bars {
     let first =
         now.checked_sub(jiff::SignedDuration::from_hours(7 * 24)).unwrap_or(now).strftime("%Y-%m-%d").to_string();
-    let mut users = BTreeMap::<&str, u64>::new();
+    let mut users = SortedMap::<&str, u64>::new();
     for row in rows.iter().filter(|row| row.day > first) {
         *users.entry(&row.user).or_default() += row.device_millis;
     }

@@ -1,14 +1,13 @@
 //! `GET /logs`: finds lines in the logs of all containers, old ones too. Without a text, it shows the newest lines of a
 //! project together.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::log::Found;
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedSet};
 use regex::{Regex, RegexBuilder};
 
 use crate::{
@@ -155,7 +154,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         is_chosen: value == chosen,
     };
     let mut projects = vec![choice("", "all projects", wish.text("project"))];
-    let names: BTreeSet<&str> = all.iter().map(|one| one.project.as_str()).filter(|name| !name.is_empty()).into_set();
+    let names: SortedSet<&str> = all.iter().map(|one| one.project.as_str()).filter(|name| !name.is_empty()).collect();
     projects.extend(names.into_iter().map(|name| choice(name, name, wish.text("project"))));
     let mut containers = vec![choice("", "all containers", container)];
     containers.extend(all.iter().filter(|one| one.is_made).map(|one| {

@@ -1,6 +1,6 @@
 //! `GET /projects/{name}`: a project's services and containers, what `up` would change, up and down.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use askama::Template;
 use axum::{
@@ -11,8 +11,7 @@ use axum::{
 use futures_util::StreamExt;
 use hoist_api::error::ApiError;
 use hoist_proto::spec::{Plan, PlanAction, ProjectEvent, Service, Task};
-use hoist_toolbox::Gather;
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedSet, json};
 
 use crate::{
     api::part,
@@ -78,8 +77,8 @@ pub async fn show(
     all.retain(|one| one.project == name && !one.is_past);
     let name_prefix = format!("{name}_");
     app.look_for_newer();
-    let newer: BTreeSet<&String> =
-        all.iter().map(|one| &one.image).filter(|image| app.newer.of(image) == Some(Newer::Yes)).into_set();
+    let newer: SortedSet<&String> =
+        all.iter().map(|one| &one.image).filter(|image| app.newer.of(image) == Some(Newer::Yes)).collect();
     // The project is in the heading.
     let service = |(service, tasks): &(Arc<Service>, Vec<Arc<Task>>)| {
         let mut row = services::row(service, tasks);

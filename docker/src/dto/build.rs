@@ -1,7 +1,5 @@
 //! Builds in Hoist's own API: the request of the command line, and the lines of the response.
 
-use std::collections::BTreeMap;
-
 use hoist_build::{
     Attestations, BuildEvent, BuildResult, CacheLocation, ImageOutput,
     dockerfile::{
@@ -11,6 +9,7 @@ use hoist_build::{
     },
 };
 use hoist_proto::spec::{Resources, Ulimit};
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 /// The body of `POST /hoist/v1/build`.
@@ -21,12 +20,12 @@ pub struct BuildOrder {
     pub dockerfile_name: String,
     /// The ID of a context that was sent earlier.
     pub context: Option<String>,
-    pub contexts: BTreeMap<String, ContextRef>,
+    pub contexts: SortedMap<String, ContextRef>,
     pub target: Option<String>,
-    pub args: BTreeMap<String, String>,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
-    pub index_annotations: BTreeMap<String, String>,
+    pub args: SortedMap<String, String>,
+    pub labels: SortedMap<String, String>,
+    pub annotations: SortedMap<String, String>,
+    pub index_annotations: SortedMap<String, String>,
     pub platforms: Vec<String>,
     pub no_cache: bool,
     pub no_cache_filter: Vec<String>,
@@ -38,15 +37,15 @@ pub struct BuildOrder {
     pub ulimits: Vec<Ulimit>,
     pub cgroup_parent: Option<String>,
     /// The contents in base64, by ID.
-    pub secrets: BTreeMap<String, String>,
+    pub secrets: SortedMap<String, String>,
     /// The sockets of SSH agents on the daemon's machine, by ID.
-    pub ssh: BTreeMap<String, String>,
+    pub ssh: SortedMap<String, String>,
     /// `network.host`, `security.insecure`, `device`, `device=NAME`.
     pub allow: Vec<String>,
     pub outputs: Vec<OutputOrder>,
     pub tags: Vec<String>,
     /// By registry, in the format of `X-Registry-Auth`.
-    pub auth: BTreeMap<String, String>,
+    pub auth: SortedMap<String, String>,
     /// Whether the client responds to [`BuildLine::Login`]. If so, `auth` is ignored.
     pub answers_logins: bool,
     pub source_date_epoch: Option<i64>,

@@ -1,6 +1,7 @@
 //! Attributes of outputs that hold an image, as `--output` and BuildKit's clients write them.
 
 use hoist_build::{Compression, ImageOutput, Push};
+use hoist_toolbox::SortedSet;
 
 use super::build::OutputOrder;
 
@@ -50,7 +51,7 @@ impl ImageAttributes {
             "name" => {
                 let names = value.split(',').map(str::trim).filter(|name| !name.is_empty());
                 how.names.extend(names.map(str::to_owned));
-                let mut seen = std::collections::BTreeSet::new();
+                let mut seen = SortedSet::new();
                 how.names.retain(|name| seen.insert(name.clone()));
             }
             "push" => self.push = truth(key, value)?,

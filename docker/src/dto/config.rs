@@ -1,8 +1,7 @@
 //! `ContainerConfig`: the part of a container's settings that does not depend on the host.
 
-use std::collections::BTreeMap;
-
 pub use hoist_image::HealthConfig;
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Empty, endpoint::NetworkingConfig, host_config::HostConfig, is_false, words};
@@ -17,8 +16,8 @@ pub struct Config {
     pub attach_stdin: bool,
     pub attach_stdout: bool,
     pub attach_stderr: bool,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub exposed_ports: BTreeMap<String, Empty>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub exposed_ports: SortedMap<String, Empty>,
     pub tty: bool,
     pub open_stdin: bool,
     pub stdin_once: bool,
@@ -30,7 +29,7 @@ pub struct Config {
     #[serde(skip_serializing_if = "is_false")]
     pub args_escaped: bool,
     pub image: String,
-    pub volumes: Option<BTreeMap<String, Empty>>,
+    pub volumes: Option<SortedMap<String, Empty>>,
     pub working_dir: String,
     #[serde(deserialize_with = "words")]
     pub entrypoint: Option<Vec<String>>,
@@ -41,7 +40,7 @@ pub struct Config {
     /// Written as `null` up to version 1.51, and omitted after it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_build: Option<Vec<String>>,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stop_signal: String,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,7 +1,6 @@
 //! Containers, their exits, changes and checkpoints.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -35,7 +34,7 @@ pub struct Summary {
     pub size_rw: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_root_fs: Option<i64>,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     pub state: String,
     pub status: String,
     /// From version 1.52 on.
@@ -78,14 +77,14 @@ pub struct SummaryHealth {
 #[serde(default, rename_all = "PascalCase")]
 pub struct SummaryHostConfig {
     pub network_mode: String,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub annotations: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub annotations: SortedMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SummaryNetworks {
-    pub networks: BTreeMap<String, EndpointSettings>,
+    pub networks: SortedMap<String, EndpointSettings>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -175,7 +174,7 @@ pub struct HealthResult {
 #[serde(default, rename_all = "PascalCase")]
 pub struct GraphDriver {
     pub name: String,
-    pub data: BTreeMap<String, String>,
+    pub data: SortedMap<String, String>,
 }
 
 /// `NetworkSettings`; `legacy` repeats those of the default network.
@@ -188,7 +187,7 @@ pub struct NetworkSettings {
     pub ports: PortMap,
     #[serde(flatten)]
     pub legacy: LegacyNetworkSettings,
-    pub networks: BTreeMap<String, EndpointSettings>,
+    pub networks: SortedMap<String, EndpointSettings>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,11 +1,10 @@
 //! A container's connections to networks, and its ports.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 /// `PortMap`: where ports such as `80/tcp` are published. `null` means that the port is only exposed.
-pub type PortMap = BTreeMap<String, Option<Vec<PortBinding>>>;
+pub type PortMap = SortedMap<String, Option<Vec<PortBinding>>>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -18,7 +17,7 @@ pub struct PortBinding {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkingConfig {
-    pub endpoints_config: BTreeMap<String, EndpointSettings>,
+    pub endpoints_config: SortedMap<String, EndpointSettings>,
 }
 
 /// `EndpointSettings`: first what was requested, then the addresses that were assigned.
@@ -30,7 +29,7 @@ pub struct EndpointSettings {
     pub links: Option<Vec<String>>,
     pub aliases: Option<Vec<String>>,
     pub mac_address: String,
-    pub driver_opts: Option<BTreeMap<String, String>>,
+    pub driver_opts: Option<SortedMap<String, String>>,
     pub gw_priority: i32,
     #[serde(rename = "NetworkID")]
     pub network_id: String,

@@ -1,7 +1,6 @@
 //! Secrets and configs, which have the same shape.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::service::{Driver, Version};
@@ -23,7 +22,7 @@ pub struct File {
 #[serde(default, rename_all = "PascalCase")]
 pub struct FileSpec {
     pub name: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     /// In base64. The data of a secret is never returned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,

@@ -1,7 +1,6 @@
 //! `HostConfig`, with its `Resources`: the part of a container's settings that depends on the host.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{endpoint::PortMap, mount::Mount};
@@ -22,8 +21,8 @@ pub struct HostConfig {
     pub volume_driver: String,
     pub volumes_from: Option<Vec<String>>,
     pub console_size: (u16, u16),
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub annotations: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub annotations: SortedMap<String, String>,
     pub cap_add: Option<Vec<String>>,
     pub cap_drop: Option<Vec<String>>,
     pub cgroupns_mode: String,
@@ -41,16 +40,16 @@ pub struct HostConfig {
     pub publish_all_ports: bool,
     pub readonly_rootfs: bool,
     pub security_opt: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub storage_opt: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub tmpfs: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub storage_opt: SortedMap<String, String>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub tmpfs: SortedMap<String, String>,
     #[serde(rename = "UTSMode")]
     pub uts_mode: String,
     pub userns_mode: String,
     pub shm_size: i64,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub sysctls: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub sysctls: SortedMap<String, String>,
     pub runtime: String,
     pub isolation: String,
     // `Resources`; not a struct of its own, so that an error can name the field.
@@ -106,7 +105,7 @@ pub struct HostConfig {
 pub struct LogConfig {
     #[serde(rename = "Type")]
     pub kind: String,
-    pub config: BTreeMap<String, String>,
+    pub config: SortedMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,7 +145,7 @@ pub struct DeviceRequest {
     #[serde(rename = "DeviceIDs")]
     pub device_ids: Option<Vec<String>>,
     pub capabilities: Option<Vec<Vec<String>>>,
-    pub options: BTreeMap<String, String>,
+    pub options: SortedMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

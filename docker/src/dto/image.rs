@@ -1,7 +1,6 @@
 //! Images.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -12,7 +11,7 @@ pub struct Summary {
     pub containers: i64,
     pub created: i64,
     pub id: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     pub parent_id: String,
     pub repo_digests: Vec<String>,
     pub repo_tags: Vec<String>,

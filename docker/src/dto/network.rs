@@ -1,7 +1,6 @@
 //! Networks.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::endpoint::EndpointSettings;
@@ -28,9 +27,9 @@ pub struct Network {
     pub config_from: ConfigFrom,
     pub config_only: bool,
     /// Empty in lists.
-    pub containers: BTreeMap<String, NetworkContainer>,
-    pub options: BTreeMap<String, String>,
-    pub labels: BTreeMap<String, String>,
+    pub containers: SortedMap<String, NetworkContainer>,
+    pub options: SortedMap<String, String>,
+    pub labels: SortedMap<String, String>,
 }
 
 fn always() -> bool {
@@ -47,7 +46,7 @@ pub struct ConfigFrom {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Ipam {
     pub driver: String,
-    pub options: Option<BTreeMap<String, String>>,
+    pub options: Option<SortedMap<String, String>>,
     pub config: Vec<IpamConfig>,
 }
 
@@ -60,8 +59,8 @@ pub struct IpamConfig {
     pub ip_range: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub gateway: String,
-    #[serde(rename = "AuxiliaryAddresses", skip_serializing_if = "BTreeMap::is_empty")]
-    pub auxiliary: BTreeMap<String, String>,
+    #[serde(rename = "AuxiliaryAddresses", skip_serializing_if = "SortedMap::is_empty")]
+    pub auxiliary: SortedMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,8 +95,8 @@ pub struct Create {
     pub enable_ipv4: Option<bool>,
     #[serde(rename = "EnableIPv6")]
     pub enable_ipv6: Option<bool>,
-    pub options: BTreeMap<String, String>,
-    pub labels: BTreeMap<String, String>,
+    pub options: SortedMap<String, String>,
+    pub labels: SortedMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

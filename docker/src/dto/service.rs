@@ -1,7 +1,6 @@
 //! Services: `Service`, `ServiceSpec` and what they are made of. Durations are nanoseconds.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Empty, config::HealthConfig, host_config::Ulimit, is_false, is_zero, mount::Mount};
@@ -69,7 +68,7 @@ pub struct UpdateStatus {
 pub struct ServiceSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     pub task_template: TaskSpec,
     pub mode: Mode,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -204,16 +203,16 @@ pub struct NetworkTarget {
     pub target: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub driver_opts: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub driver_opts: SortedMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Driver {
     pub name: String,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub options: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub options: SortedMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -334,8 +333,8 @@ pub struct DiscreteResource {
 pub struct ContainerSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub image: String,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub labels: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub labels: SortedMap<String, String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -379,8 +378,8 @@ pub struct ContainerSpec {
     pub configs: Vec<ConfigReference>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub isolation: String,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub sysctls: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub sysctls: SortedMap<String, String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub capability_add: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -1,7 +1,6 @@
 //! `ContainerStatsResponse`: the resource usage of a container.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -20,8 +19,8 @@ pub struct Stats {
     pub precpu_stats: Cpu,
     pub memory_stats: Memory,
     pub blkio_stats: Blkio,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub networks: BTreeMap<String, Network>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub networks: SortedMap<String, Network>,
     pub storage_stats: super::Empty,
     /// Hoist's addition to Docker's API: the usage of the container's devices.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -73,8 +72,8 @@ pub struct Memory {
     pub usage: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_usage: Option<u64>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub stats: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub stats: SortedMap<String, u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failcnt: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]

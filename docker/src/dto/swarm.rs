@@ -1,7 +1,6 @@
 //! The cluster and its nodes, as Docker's API reads them.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::Deserialize;
 
 /// The header with the key that encrypts a snapshot. It is sent only over the socket, or between nodes.
@@ -46,7 +45,7 @@ pub struct Unlock {
 #[serde(default, rename_all = "PascalCase")]
 pub struct SwarmSpec {
     pub name: String,
-    pub labels: Option<BTreeMap<String, String>>,
+    pub labels: Option<SortedMap<String, String>>,
     pub orchestration: Option<Orchestration>,
     pub raft: Option<Raft>,
     pub dispatcher: Option<Dispatcher>,
@@ -110,7 +109,7 @@ pub struct TaskDefaults {
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeSpec {
     pub name: String,
-    pub labels: Option<BTreeMap<String, String>>,
+    pub labels: Option<SortedMap<String, String>>,
     pub role: String,
     pub availability: String,
 }

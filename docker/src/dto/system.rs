@@ -1,7 +1,6 @@
 //! The daemon itself: version, info, events, disk usage.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{container, image, volume};
@@ -35,7 +34,7 @@ pub struct PlatformName {
 pub struct Component {
     pub name: String,
     pub version: String,
-    pub details: BTreeMap<String, String>,
+    pub details: SortedMap<String, String>,
 }
 
 /// `SystemInfo`.
@@ -100,7 +99,7 @@ pub struct Info {
     pub labels: Vec<String>,
     pub experimental_build: bool,
     pub server_version: String,
-    pub runtimes: BTreeMap<String, RuntimeInfo>,
+    pub runtimes: SortedMap<String, RuntimeInfo>,
     pub default_runtime: String,
     pub swarm: Swarm,
     pub live_restore_enabled: bool,
@@ -145,7 +144,7 @@ pub struct Plugins {
 pub struct RegistryConfig {
     #[serde(rename = "InsecureRegistryCIDRs")]
     pub insecure_registry_cidrs: Vec<String>,
-    pub index_configs: BTreeMap<String, IndexInfo>,
+    pub index_configs: SortedMap<String, IndexInfo>,
     pub mirrors: Vec<String>,
 }
 
@@ -259,7 +258,7 @@ pub struct Actor {
     #[serde(rename = "ID")]
     pub id: String,
     #[serde(rename = "Attributes")]
-    pub attributes: BTreeMap<String, String>,
+    pub attributes: SortedMap<String, String>,
 }
 
 /// `GET /system/df`: lists up to version 1.52, and totals from that version on.

@@ -1,7 +1,6 @@
 //! Tasks.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::service::{PortConfig, TaskSpec, Version};
@@ -16,7 +15,7 @@ pub struct Task {
     pub updated_at: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     pub spec: TaskSpec,
     #[serde(rename = "ServiceID", skip_serializing_if = "String::is_empty")]
     pub service_id: String,

@@ -1,7 +1,6 @@
 //! Volumes.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 /// `Volume`.
@@ -10,10 +9,10 @@ use serde::{Deserialize, Serialize};
 pub struct Volume {
     pub created_at: String,
     pub driver: String,
-    pub labels: Option<BTreeMap<String, String>>,
+    pub labels: Option<SortedMap<String, String>>,
     pub mountpoint: String,
     pub name: String,
-    pub options: Option<BTreeMap<String, String>>,
+    pub options: Option<SortedMap<String, String>>,
     pub scope: String,
     /// Only in reports on disk usage.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,8 +39,8 @@ pub struct VolumeList {
 pub struct Create {
     pub name: String,
     pub driver: String,
-    pub driver_opts: BTreeMap<String, String>,
-    pub labels: BTreeMap<String, String>,
+    pub driver_opts: SortedMap<String, String>,
+    pub labels: SortedMap<String, String>,
     pub cluster_volume_spec: Option<serde_json::Value>,
 }
 

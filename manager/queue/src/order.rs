@@ -5,8 +5,10 @@
 
 use std::{
     cmp::{Ordering, Reverse},
-    collections::{BTreeMap, BinaryHeap, HashMap, VecDeque},
+    collections::{BinaryHeap, HashMap, VecDeque},
 };
+
+use hoist_toolbox::SortedMap;
 
 use crate::{Account, Lab, Millis, Policy, Shape, Usages, Waiting};
 
@@ -69,7 +71,7 @@ pub(crate) fn order<I>(
     now: Millis,
     policy: &Policy,
 ) -> Vec<usize> {
-    let mut levels: BTreeMap<Reverse<i32>, Vec<usize>> = BTreeMap::new();
+    let mut levels: SortedMap<Reverse<i32>, Vec<usize>> = SortedMap::new();
     for (place, job) in waiting.iter().enumerate() {
         levels.entry(Reverse(aged(job, now, policy))).or_default().push(place);
     }
@@ -99,7 +101,7 @@ fn take_turns<I>(
     for place in places {
         by_account.entry(&waiting[*place].account).or_default().push_back(*place);
     }
-    let mut groups: BTreeMap<Option<&String>, BTreeMap<&Account, VecDeque<usize>>> = BTreeMap::new();
+    let mut groups: SortedMap<Option<&String>, SortedMap<&Account, VecDeque<usize>>> = SortedMap::new();
     for (account, jobs) in by_account {
         groups.entry(account.project.as_ref()).or_default().insert(account, jobs);
     }

@@ -1,6 +1,8 @@
 //! Finds nodes for a job: those where it leaves the smallest gaps, without delaying jobs ahead of it.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::borrow::Cow;
+
+use hoist_toolbox::SortedMap;
 
 use crate::{Account, Amount, Booking, Lab, Millis, Placement, Room, Shape, Spread, lab::Leading};
 
@@ -8,7 +10,7 @@ use crate::{Account, Amount, Booking, Lab, Millis, Placement, Room, Shape, Sprea
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Hold {
     pub(crate) from: Millis,
-    pub(crate) spare: BTreeMap<usize, Room>,
+    pub(crate) spare: SortedMap<usize, Room>,
 }
 
 /// The restrictions for a job.

@@ -1,7 +1,6 @@
 //! The past usage of accounts. It counts less over time: half as much after each half-life.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use crate::Millis;
@@ -41,10 +40,10 @@ impl Usage {
 /// The current usage of each account in device milliseconds, and its share of the resources.
 #[derive(Debug, Clone, Default)]
 pub struct Usages {
-    users: BTreeMap<Account, f64>,
-    projects: BTreeMap<Option<String>, f64>,
-    user_shares: BTreeMap<String, u32>,
-    project_shares: BTreeMap<String, u32>,
+    users: SortedMap<Account, f64>,
+    projects: SortedMap<Option<String>, f64>,
+    user_shares: SortedMap<String, u32>,
+    project_shares: SortedMap<String, u32>,
 }
 
 impl Usages {

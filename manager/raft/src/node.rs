@@ -3,13 +3,10 @@
 //! A `Ready` is handled in the order that raft requires: send the messages that may go out at once, take in a snapshot,
 //! apply what is committed, make the rest durable, and send the messages that had to wait for that.
 
-use std::{
-    collections::BTreeMap,
-    sync::mpsc::{Receiver, TryRecvError, channel},
-};
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use hoist_store::{Change, ProposeError, Store, Tables, decode_changes, encode_changes, encode_snapshot};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 use protobuf::Message as _;
 use raft::{
     GetEntriesContext, RawNode, StateRole,
@@ -46,7 +43,7 @@ pub(crate) type Waiter = oneshot::Sender<Result<u64, ProposeError>>;
 pub(crate) struct Node {
     raw: RawNode<Log>,
     store: Store,
-    waiting: BTreeMap<u64, Waiter>,
+    waiting: SortedMap<u64, Waiter>,
     reads: Reads,
     /// Whether the membership has changed since the last snapshot. A manager that joins only accepts a snapshot that
     /// includes it.
@@ -59,7 +56,7 @@ pub(crate) struct Node {
     ticks: u64,
     /// The tick at which each manager was last heard. Raft itself forgets this at each check of the quorum, until the
     /// next response arrives.
-    heard: BTreeMap<u64, u64>,
+    heard: SortedMap<u64, u64>,
     /// The tick at which this manager began to lead; `None` while it does not lead.
     led_since: Option<u64>,
 }
@@ -99,14 +96,14 @@ impl Node {
         let mut node = Self {
             raw,
             store,
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
             reads: Reads::new(),
             joined: false,
             compacting: None,
             next_proposal: 1,
             simulated,
             ticks: 0,
-            heard: BTreeMap::new(),
+            heard: SortedMap::new(),
             led_since: None,
         };
         if node.is_sole_voter() {

@@ -5,10 +5,9 @@
 //! on Raft). A question or its answer may be lost, with a message or with a leader, so it is repeated until there is an
 //! answer or nobody waits any longer.
 
-use std::collections::BTreeMap;
-
 use hoist_proto::id;
 use hoist_store::ProposeError;
+use hoist_toolbox::SortedMap;
 
 use crate::node::Waiter;
 
@@ -23,14 +22,14 @@ pub(crate) struct Reads {
     life: u64,
     next: u64,
     /// Reads that wait for the leader's answer, with the tick at which it was last asked.
-    asked: BTreeMap<u64, (u64, Waiter)>,
+    asked: SortedMap<u64, (u64, Waiter)>,
     /// Reads that wait until this index has been applied.
     behind: Vec<(u64, Waiter)>,
 }
 
 impl Reads {
     pub(crate) fn new() -> Self {
-        Self { life: id::number(), next: 0, asked: BTreeMap::new(), behind: Vec::new() }
+        Self { life: id::number(), next: 0, asked: SortedMap::new(), behind: Vec::new() }
     }
 
     /// Registers a read, and returns the question for the leader.

@@ -3,6 +3,7 @@
 use std::{net::IpAddr, str::FromStr};
 
 use hoist_proto::spec::{Node, Role};
+use hoist_toolbox::SortedMap;
 
 /// A condition on a node's attribute.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -76,9 +77,7 @@ impl Key {
     }
 
     pub(crate) fn of<'a>(&self, node: &'a Node) -> &'a str {
-        let label = |labels: &'a std::collections::BTreeMap<String, String>, name: &str| {
-            labels.get(name).map_or("", String::as_str)
-        };
+        let label = |labels: &'a SortedMap<String, String>, name: &str| labels.get(name).map_or("", String::as_str);
         match self {
             Self::Id => node.id.as_str(),
             Self::Ip => &node.status.address,

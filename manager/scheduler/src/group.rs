@@ -6,11 +6,12 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap, HashMap},
+    collections::{BinaryHeap, HashMap},
     sync::Arc,
 };
 
 use hoist_proto::spec::PlacementStrategy;
+use hoist_toolbox::SortedMap;
 
 use crate::{
     Needs, NodeState,
@@ -37,7 +38,7 @@ pub(crate) struct Group {
 #[derive(Debug, Clone)]
 enum Branch {
     /// For each value of a preference's attribute, the number of the service's tasks there, and the nodes below.
-    Fork(BTreeMap<String, (u64, Branch)>),
+    Fork(SortedMap<String, (u64, Branch)>),
     Leaf(BinaryHeap<Reverse<Score>>),
 }
 
@@ -93,7 +94,7 @@ impl Group {
             return Branch::Leaf(fit.iter().map(|index| Reverse(self.score(nodes, *index))).collect());
         };
         let key = Key::parse(key);
-        let mut by_value: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
+        let mut by_value: SortedMap<&str, Vec<u32>> = SortedMap::new();
         for index in fit {
             let value = key.as_ref().map_or("", |key| key.of(&nodes[*index as usize].node));
             by_value.entry(value).or_default().push(*index);

@@ -18,8 +18,9 @@ use hoist_simulation::{Counts, Setup, run};
 
 fn main() -> ExitCode {
     // Failures that are caused on purpose are not worth logging.
-    let filter = env::var("RUST_LOG").unwrap_or_else(|_| "off".into());
-    tracing_subscriber::fmt().with_env_filter(tracing_subscriber::EnvFilter::new(filter)).init();
+    if env::var_os("RUST_LOG").is_some() {
+        tracing_subscriber::fmt::init();
+    }
     let (mut setup, mut seeds, mut from) = (Setup::default(), 100, 1);
     let mut words = env::args().skip(1);
     while let Some(word) = words.next() {

@@ -1,7 +1,6 @@
 //! Containers without processes: what the real agent finds on a simulated machine.
 
 use std::{
-    collections::BTreeMap,
     io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -12,6 +11,7 @@ use hoist_agent::{
     task::{self, Container, NotPrepared, NotStarted, Order, Seen},
 };
 use hoist_proto::spec::{NodeDescription, Task, TaskCheckpoint, TaskState, TaskStatus};
+use hoist_toolbox::SortedMap;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -34,7 +34,7 @@ pub(crate) struct Containers {
 
 struct Inside {
     chance: fastrand::Rng,
-    made: BTreeMap<String, Made>,
+    made: SortedMap<String, Made>,
     saved: Option<Vec<u8>>,
     /// Counts the starts of the agent's program.
     life: u64,
@@ -66,7 +66,7 @@ impl Made {
 impl Containers {
     pub(crate) fn new(description: NodeDescription, seed: u64) -> Self {
         let chance = fastrand::Rng::with_seed(seed);
-        Self { description, inside: Mutex::new(Inside { chance, made: BTreeMap::new(), saved: None, life: 0 }) }
+        Self { description, inside: Mutex::new(Inside { chance, made: SortedMap::new(), saved: None, life: 0 }) }
     }
 
     fn inside(&self) -> MutexGuard<'_, Inside> {
@@ -140,7 +140,7 @@ fn container(id: &str, made: &Made) -> Container {
     Container::new(id.to_owned(), made.news.clone())
 }
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl task::Containers for Life {
     async fn find(&self, task: &Task, id: Option<&str>) -> Option<Container> {
         let inside = self.after(5).await;
@@ -221,7 +221,7 @@ impl task::Containers for Life {
     }
 }
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl Machine for Life {
     async fn describe(&self) -> NodeDescription {
         self.containers.description.clone()

@@ -1,6 +1,8 @@
 //! The connections between machines: slow, cut in one or both directions, and losing or duplicating messages.
 
-use std::{cell::RefCell, collections::BTreeSet, rc::Rc, time::Duration};
+use std::{cell::RefCell, rc::Rc, time::Duration};
+
+use hoist_toolbox::SortedSet;
 
 use crate::chance::Chance;
 
@@ -17,7 +19,7 @@ pub(crate) struct Network {
 #[derive(Debug, Default)]
 struct Lines {
     /// Nothing arrives from the first host at the second.
-    cut: BTreeSet<(Host, Host)>,
+    cut: SortedSet<(Host, Host)>,
     slow: Duration,
     lost_permille: u32,
     doubled_permille: u32,

@@ -1,11 +1,12 @@
 //! The addresses of one network: who has which, and which one is next.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::HashSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
 use hoist_proto::spec::{NetworkAllocation, NetworkAttachment};
+use hoist_toolbox::SortedMap;
 use ipnet::IpNet;
 
 /// Both families of a network.
@@ -22,7 +23,7 @@ struct Family {
     last: u128,
     /// The gateway and addresses set aside.
     reserved: HashSet<u128>,
-    holders: BTreeMap<u128, String>,
+    holders: SortedMap<u128, String>,
     /// The number after the last address handed out, so that a released address is reused as late as possible.
     next: u128,
 }
@@ -96,7 +97,7 @@ impl Pools {
                 last -= 1;
             }
             let reserved = pool.gateway.iter().chain(pool.aux_addresses.values()).map(|a| number(*a)).collect();
-            families.push(Family { v6, subnet, first, last, reserved, holders: BTreeMap::new(), next: first });
+            families.push(Family { v6, subnet, first, last, reserved, holders: SortedMap::new(), next: first });
         }
         Self { families }
     }

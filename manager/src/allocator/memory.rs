@@ -1,10 +1,6 @@
 //! The allocator's memory between passes, so that the cost of a pass depends on what has changed.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    net::IpAddr,
-    sync::Arc,
-};
+use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use hoist_proto::{
     id::{AttachmentId, NetworkId, ServiceId, TaskId},
@@ -14,6 +10,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Commit, Tables};
+use hoist_toolbox::{SortedMap, SortedSet};
 
 use super::addresses::Pools;
 use crate::{
@@ -30,15 +27,15 @@ pub(crate) struct Memory {
     /// Whether nodes may need addresses on the routing mesh's network.
     pub(super) nodes: bool,
     /// Containers that are not tasks and have no address yet.
-    pub(super) attachments: BTreeSet<AttachmentId>,
+    pub(super) attachments: SortedSet<AttachmentId>,
     /// Services whose virtual addresses have to be checked.
-    pub(super) services: BTreeSet<ServiceId>,
+    pub(super) services: SortedSet<ServiceId>,
     /// New tasks that have not been looked at since something changed.
-    pub(super) tasks: BTreeSet<TaskId>,
+    pub(super) tasks: SortedSet<TaskId>,
     /// New tasks for which something is missing.
-    pub(super) waiting: BTreeSet<TaskId>,
+    pub(super) waiting: SortedSet<TaskId>,
     /// Why networks cannot be set up.
-    pub(super) problems: BTreeMap<NetworkId, String>,
+    pub(super) problems: SortedMap<NetworkId, String>,
 }
 
 impl Memory {

@@ -115,7 +115,7 @@ fn complete(address: &str, from: Option<&Peer>) -> Result<String, Status> {
     Ok(std::net::SocketAddr::new(peer.ip(), port).to_string())
 }
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl membership_server::Membership for MembershipService {
     async fn join(&self, request: Request<JoinRequest>) -> Answer<Admission> {
         self.leadership.require()?;

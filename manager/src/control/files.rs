@@ -1,6 +1,6 @@
 //! Secrets and configs for the Engine API.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use hoist_proto::{
     id::{ConfigId, SecretId, ServiceId},
@@ -8,7 +8,7 @@ use hoist_proto::{
     spec::{Config, DriverChoice, FileContent, Meta, Secret, Service},
 };
 use hoist_store::{Record, StoreError, Tables};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 
 use super::{Control, ControlError, RegistryAuthFrom, services};
 use crate::marks::REPLACED;
@@ -24,7 +24,7 @@ const LARGEST_CONFIG: usize = 1000 << 10;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileChange {
     pub name: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     /// `None` when the caller did not repeat it.
     pub data: Option<Vec<u8>>,
 }
@@ -36,11 +36,11 @@ pub trait StoredFile: Record {
     /// Whether the content may be empty.
     const MAY_BE_EMPTY: bool;
 
-    fn make(name: String, labels: BTreeMap<String, String>, data: Vec<u8>, templating: Option<DriverChoice>) -> Self;
+    fn make(name: String, labels: SortedMap<String, String>, data: Vec<u8>, templating: Option<DriverChoice>) -> Self;
     fn name(&self) -> &str;
     fn set_name(&mut self, name: String);
-    fn labels(&self) -> &BTreeMap<String, String>;
-    fn labels_mut(&mut self) -> &mut BTreeMap<String, String>;
+    fn labels(&self) -> &SortedMap<String, String>;
+    fn labels_mut(&mut self) -> &mut SortedMap<String, String>;
     fn data(&self) -> &[u8];
     fn templating(&self) -> Option<&DriverChoice>;
 }
@@ -54,7 +54,7 @@ macro_rules! stored_file {
 
             fn make(
                 name: String,
-                labels: BTreeMap<String, String>,
+                labels: SortedMap<String, String>,
                 data: Vec<u8>,
                 templating: Option<DriverChoice>,
             ) -> Self {
@@ -66,10 +66,10 @@ macro_rules! stored_file {
             fn set_name(&mut self, name: String) {
                 self.name = name;
             }
-            fn labels(&self) -> &BTreeMap<String, String> {
+            fn labels(&self) -> &SortedMap<String, String> {
                 &self.labels
             }
-            fn labels_mut(&mut self) -> &mut BTreeMap<String, String> {
+            fn labels_mut(&mut self) -> &mut SortedMap<String, String> {
                 &mut self.labels
             }
             fn data(&self) -> &[u8] {
@@ -105,7 +105,7 @@ impl Control {
     pub async fn create_file<T: StoredFile>(
         &self,
         name: String,
-        labels: BTreeMap<String, String>,
+        labels: SortedMap<String, String>,
         data: Vec<u8>,
         templating: Option<DriverChoice>,
     ) -> Result<T::Id, ControlError> {

@@ -1,6 +1,6 @@
 //! Networks that span nodes, as the Engine API asks for them: created, listed, removed.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     id::{NetworkId, ServiceId},
@@ -8,7 +8,7 @@ use hoist_proto::{
     spec::{Cluster, ClusterNetwork, ENCRYPTED, Lifecycle, Meta, NetworkSpec, OVERLAY, Service, TaskState, encrypted},
 };
 use hoist_store::{StoreError, Tables, Wake};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use super::{Control, ControlError, services};
 use crate::{
@@ -169,7 +169,7 @@ fn find<'a>(tables: &'a Tables, name: &str) -> Result<&'a Arc<ClusterNetwork>, C
 
 /// Returns the users of a network: its services, tasks that are still on it although their service no longer is, and
 /// containers attached by hand. The value is true for those that are about to leave.
-fn users(tables: &Tables, id: &NetworkId) -> BTreeMap<String, bool> {
+fn users(tables: &Tables, id: &NetworkId) -> SortedMap<String, bool> {
     let on_it = |service: &&Arc<Service>| {
         service.spec.task.networks.contains(id) || service.mesh.as_ref().is_some_and(|mesh| mesh.network == *id)
     };
@@ -184,5 +184,5 @@ fn users(tables: &Tables, id: &NetworkId) -> BTreeMap<String, bool> {
         (format!("container {name}"), false)
     });
     let tasks = tasks.map(|task| (format!("task {}", task.name), task.desired == TaskState::Remove));
-    services.chain(by_hand).chain(tasks).into_map()
+    services.chain(by_hand).chain(tasks).collect()
 }

@@ -7,8 +7,6 @@ mod files;
 mod resources;
 mod service;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use hoist_proto::{
     id::{ConfigId, NodeId, SecretId, ServiceId, TaskId},
     spec::{
@@ -17,7 +15,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Index, StoreError, Tables, Tx};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap, SortedSet};
 
 use super::{
     ControlError,
@@ -55,12 +53,12 @@ pub(crate) struct Known {
     /// The node that has these images.
     pub(crate) node: Option<NodeId>,
     /// Ids of the images on that node, by the name that services use.
-    pub(crate) images: BTreeMap<String, String>,
+    pub(crate) images: SortedMap<String, String>,
     /// The node that received the request; `own_paths` are the paths that exist only on its disks.
     pub(crate) asked: Option<NodeId>,
     pub(crate) own_paths: Vec<String>,
     /// External networks and volumes that this node does not have; `None` if that could not be determined.
-    pub(crate) missing: Option<BTreeSet<(ResourceKind, String)>>,
+    pub(crate) missing: Option<SortedSet<(ResourceKind, String)>>,
 }
 
 impl Known {

@@ -1,18 +1,14 @@
 //! Queries, which change nothing.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use hoist_proto::{
     id::NodeId,
     spec::{Health, Node, NodeState, ProjectDetail, ProjectEvent, ProjectSummary, Service, Task, TaskState},
 };
 use hoist_store::{Index, Tables, Wake};
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
 use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{Order, SortedMap, SortedSet};
 use tokio::sync::mpsc;
 
 use super::{Control, ControlError, EventStream, watch::task_event};
@@ -64,7 +60,7 @@ impl Control {
             let is_there = |task: &&Arc<Task>| task.status.state != TaskState::Remove;
             let to_run = |id: &NodeId| tables.tasks_on(id).any(|task| task.desired <= TaskState::Running);
             let tasks = tables.tasks().by(Index::Project, name).filter(is_there);
-            let ids: BTreeSet<&NodeId> = tasks.filter_map(|task| task.node.as_ref()).into_set();
+            let ids: SortedSet<&NodeId> = tasks.filter_map(|task| task.node.as_ref()).collect();
             let nodes = ids.into_iter().filter_map(|id| tables.get::<Node>(id));
             nodes
                 .filter(|node| node.status.state != NodeState::Down || to_run(&node.id))
@@ -134,7 +130,7 @@ fn summary(tables: &Tables, name: &str) -> ProjectSummary {
         summary.config_files.clone_from(&origin.config_files);
     }
     // Only the newest task of each container counts.
-    let mut containers: BTreeMap<&str, &Task> = BTreeMap::new();
+    let mut containers: SortedMap<&str, &Task> = SortedMap::new();
     for task in tables.tasks().by(Index::Project, name) {
         let newest = containers.entry(&task.name).or_insert(task);
         if (task.meta.created, task.meta.version) > (newest.meta.created, newest.meta.version) {

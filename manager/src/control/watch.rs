@@ -5,7 +5,7 @@ mod outcome;
 mod steady;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::HashMap,
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
 };
@@ -16,8 +16,7 @@ use hoist_proto::{
     spec::{Health, Node, ProjectEvent, PublishedPort, ServiceReady, Task, TaskState},
 };
 use hoist_store::{Index, Store, Tables, Wake, Watch};
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap, SortedSet};
 use tokio::{
     sync::{broadcast, mpsc},
     time::Instant,
@@ -47,16 +46,16 @@ pub(crate) struct Watcher {
     pub(crate) progress: broadcast::Receiver<ProgressEvent>,
     pub(crate) events: mpsc::Sender<ProjectEvent>,
     pub(crate) cancel: CancellationToken,
-    pub(crate) services: BTreeSet<ServiceId>,
+    pub(crate) services: SortedSet<ServiceId>,
     /// When the request began, before it changed anything.
     pub(crate) began: Timestamp,
-    told: BTreeMap<TaskId, (Told, Arc<Task>)>,
+    told: SortedMap<TaskId, (Told, Arc<Task>)>,
     /// Networks and volumes that agents removed or failed to remove, as `Network NAME`.
-    pub(crate) removed: BTreeSet<String>,
+    pub(crate) removed: SortedSet<String>,
     /// The project's networks and volumes; those of other projects are not reported.
-    resources: BTreeSet<String>,
+    resources: SortedSet<String>,
     /// Events already reported that concern no task, as resource and state.
-    heard: BTreeSet<(String, String)>,
+    heard: SortedSet<(String, String)>,
 }
 
 impl Watcher {
@@ -73,12 +72,12 @@ impl Watcher {
             progress,
             events,
             cancel,
-            services: BTreeSet::new(),
+            services: SortedSet::new(),
             began: store.clock().now(),
-            told: BTreeMap::new(),
-            removed: BTreeSet::new(),
-            resources: BTreeSet::new(),
-            heard: BTreeSet::new(),
+            told: SortedMap::new(),
+            removed: SortedSet::new(),
+            resources: SortedSet::new(),
+            heard: SortedSet::new(),
         }
     }
 
@@ -88,7 +87,7 @@ impl Watcher {
         let services = &self.services;
         self.told = self.store.view(|tables| {
             let tasks = services.iter().flat_map(|service| tables.tasks_of(service));
-            tasks.map(|task| (task.id.clone(), (state_of(task), task.clone()))).into_map()
+            tasks.map(|task| (task.id.clone(), (state_of(task), task.clone()))).collect()
         });
     }
 
@@ -105,7 +104,7 @@ impl Watcher {
     /// Reports changes until `outcome` says that the request has ended.
     pub(crate) async fn until(
         &mut self,
-        mut outcome: impl FnMut(&Tables, &BTreeSet<String>) -> Outcome,
+        mut outcome: impl FnMut(&Tables, &SortedSet<String>) -> Outcome,
     ) -> Result<(), Failure> {
         let (mut next, mut changed) = (Instant::now(), true);
         loop {
@@ -176,7 +175,7 @@ impl Watcher {
         let tasks: Vec<_> =
             self.store.view(|tables| services.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect());
         let mut lines = Vec::new();
-        let there: BTreeSet<&TaskId> = tasks.iter().map(|task| &task.id).into_set();
+        let there: SortedSet<&TaskId> = tasks.iter().map(|task| &task.id).collect();
         // If several tasks used the same container one after the other, only the last one counts.
         let mut last: HashMap<_, Timestamp> = HashMap::new();
         for task in &tasks {

@@ -1,6 +1,6 @@
 //! Computes what a node has to do from the store, and sends its agent the differences.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
@@ -9,6 +9,7 @@ use hoist_proto::{
     wire::{AssignmentChange, AssignmentsMessage, assignment_change, assignments_message},
 };
 use hoist_store::{Kind, Object, Record, Store, Tables};
+use hoist_toolbox::SortedMap;
 use tokio::sync::mpsc::Sender;
 use tokio_util::sync::CancellationToken;
 
@@ -21,12 +22,12 @@ use super::{
 /// Everything that an agent should hold.
 #[derive(Default)]
 struct Set {
-    tasks: BTreeMap<TaskId, (Mark, Arc<Task>)>,
+    tasks: SortedMap<TaskId, (Mark, Arc<Task>)>,
     others: Others,
 }
 
 /// The records that tasks need, each with its fingerprint.
-type Others = BTreeMap<(Kind, String), (u64, Object)>;
+type Others = SortedMap<(Kind, String), (u64, Object)>;
 
 /// The most changes in a message. Both ends of the connection keep buffers as large as the largest one.
 const AT_ONCE: usize = 32;
@@ -160,7 +161,7 @@ fn gone(id: &TaskId) -> assignment_change::Item {
         status: TaskStatus::default(),
         start_after: None,
         restarts: 0,
-        started_with: BTreeMap::new(),
+        started_with: SortedMap::new(),
         addresses: Vec::new(),
         devices: Vec::new(),
         signal: None,

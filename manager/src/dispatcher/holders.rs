@@ -1,13 +1,12 @@
 //! Finds nodes that have an image that another node needs.
 
-use std::collections::BTreeSet;
-
 use hoist_proto::{
     id::{NodeId, TaskId},
     spec::{Node, NodeState, Task, TaskState},
     wire::ManagerAddress,
 };
 use hoist_store::Tables;
+use hoist_toolbox::SortedSet;
 
 /// One of them is enough; the others are there in case it fails.
 const MOST: usize = 4;
@@ -28,7 +27,7 @@ pub(super) fn of(tables: &Tables, task: &TaskId, asks: &NodeId) -> Vec<ManagerAd
         nodes.rotate_left(by);
     }
     nodes.extend(task.spec.image.as_ref().map(|image| image.node.clone()));
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     let reachable = |id: &NodeId| {
         let node = tables.get::<Node>(id)?;
         let up = node.status.state == NodeState::Ready && !node.address.is_empty();

@@ -15,7 +15,6 @@ mod status;
 mod topology;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -34,7 +33,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Store, StoreError};
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, SortedSet, json};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
@@ -67,11 +66,11 @@ pub(crate) struct Inner {
     pub(crate) store: Store,
     progress: Progress,
     uses: Uses,
-    sessions: Mutex<BTreeMap<SessionId, Session>>,
+    sessions: Mutex<SortedMap<SessionId, Session>>,
     /// Nodes that have called although they are recorded as late or down.
-    returned: Mutex<BTreeSet<NodeId>>,
+    returned: Mutex<SortedSet<NodeId>>,
     /// In a simulation, the nodes whose machines do not answer.
-    lost: Mutex<BTreeSet<NodeId>>,
+    lost: Mutex<SortedSet<NodeId>>,
     changed: tokio::sync::Notify,
     router: router::Router,
     leadership: Leadership,
@@ -107,7 +106,7 @@ impl Dispatcher {
     }
 
     /// Sets the nodes whose machines do not answer. For simulations, which have no kernels to ask.
-    pub fn simulate_lost(&self, nodes: BTreeSet<NodeId>) {
+    pub fn simulate_lost(&self, nodes: SortedSet<NodeId>) {
         *self.inner.lost.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
     }
 
@@ -172,7 +171,7 @@ impl Dispatcher {
         DispatcherServer::new(self.clone()).max_decoding_message_size(64 << 20)
     }
 
-    fn sessions(&self) -> std::sync::MutexGuard<'_, BTreeMap<SessionId, Session>> {
+    fn sessions(&self) -> std::sync::MutexGuard<'_, SortedMap<SessionId, Session>> {
         self.inner.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -189,7 +188,7 @@ impl Dispatcher {
     }
 }
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl dispatcher_server::Dispatcher for Dispatcher {
     type SessionStream = Messages<SessionMessage>;
     type AssignmentsStream = Messages<AssignmentsMessage>;

@@ -1,12 +1,13 @@
 //! Gives up tasks whose node has been gone for too long.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use hoist_proto::{
     id::NodeId,
     spec::{Node, NodeState},
 };
 use hoist_store::{Store, StoreError, Tables};
+use hoist_toolbox::SortedMap;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +20,7 @@ const LOOK: Duration = Duration::from_secs(60);
 /// Gives up the tasks of nodes that have been down for a day while this manager led; runs until cancelled. It uses a
 /// monotonic clock, which nobody can set.
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
-    let mut down: BTreeMap<NodeId, Instant> = BTreeMap::new();
+    let mut down: SortedMap<NodeId, Instant> = SortedMap::new();
     loop {
         tokio::select! {
             biased;

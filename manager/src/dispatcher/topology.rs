@@ -2,10 +2,7 @@
 //!
 //! Each member and each virtual service is sent separately, so that the size of an update depends on the change.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use hoist_proto::{
     id::{AttachmentId, NetworkId, NodeId, ServiceId, TaskId},
@@ -16,7 +13,7 @@ use hoist_proto::{
     wire::{AssignmentChange, assignment_change},
 };
 use hoist_store::{Event, Index, Tables};
-use hoist_toolbox::Gather;
+use hoist_toolbox::{SortedMap, SortedSet};
 
 use super::json;
 use crate::{networks::mesh, tasks::holds_addresses};
@@ -30,21 +27,21 @@ const BY_HAND: &str = "attachment-";
 #[derive(Debug, Default)]
 pub(super) struct Topology {
     /// The node's networks that span nodes.
-    networks: BTreeSet<NetworkId>,
-    members: BTreeMap<(NetworkId, String), NetworkMember>,
-    services: BTreeMap<(NetworkId, ServiceId), VirtualService>,
+    networks: SortedSet<NetworkId>,
+    members: SortedMap<(NetworkId, String), NetworkMember>,
+    services: SortedMap<(NetworkId, ServiceId), VirtualService>,
 }
 
 /// Records that may differ from what was sent.
 #[derive(Debug, Default)]
 pub(super) struct Stale {
     everything: bool,
-    tasks: BTreeSet<TaskId>,
-    services: BTreeSet<ServiceId>,
+    tasks: SortedSet<TaskId>,
+    services: SortedSet<ServiceId>,
     /// Nodes' own addresses on the routing mesh.
-    nodes: BTreeSet<NodeId>,
+    nodes: SortedSet<NodeId>,
     /// Containers that were attached by hand.
-    attachments: BTreeSet<AttachmentId>,
+    attachments: SortedSet<AttachmentId>,
 }
 
 impl Stale {
@@ -67,9 +64,9 @@ pub(super) fn stale<'a>(
     tables: &Tables,
     mesh: Option<&NetworkId>,
     events: impl Iterator<Item = &'a Event>,
-) -> BTreeMap<NetworkId, Stale> {
-    let mut all = BTreeMap::<NetworkId, Stale>::new();
-    let note_task = |all: &mut BTreeMap<NetworkId, Stale>, task: &Task| {
+) -> SortedMap<NetworkId, Stale> {
+    let mut all = SortedMap::<NetworkId, Stale>::new();
+    let note_task = |all: &mut SortedMap<NetworkId, Stale>, task: &Task| {
         for given in &task.addresses {
             all.entry(given.network.clone()).or_default().tasks.insert(task.id.clone());
         }
@@ -127,7 +124,7 @@ pub(super) fn is_meshed(tables: &Tables) -> bool {
 
 impl Topology {
     /// The node's networks that span nodes, as of the last refresh.
-    pub(super) fn networks(&self) -> &BTreeSet<NetworkId> {
+    pub(super) fn networks(&self) -> &SortedSet<NetworkId> {
         &self.networks
     }
 
@@ -138,7 +135,12 @@ impl Topology {
     }
 
     /// Updates itself from the tables, and returns the changes to send. `own` are the networks of the node's tasks.
-    pub(super) fn refresh(&mut self, tables: &Tables, own: BTreeSet<NetworkId>, stale: Stale) -> Vec<AssignmentChange> {
+    pub(super) fn refresh(
+        &mut self,
+        tables: &Tables,
+        own: SortedSet<NetworkId>,
+        stale: Stale,
+    ) -> Vec<AssignmentChange> {
         let mut changes = Vec::new();
         let (mut tasks, mut services, mut nodes) = (stale.tasks, stale.services, stale.nodes);
         let mut attachments = stale.attachments;
@@ -250,7 +252,7 @@ fn key_of(tables: &Tables, node: &Node, network: &NetworkId) -> Option<String> {
 
 /// Updates one entry to its present value, and adds the difference to `changes`.
 fn differ<K: Ord, V: PartialEq>(
-    told: &mut BTreeMap<K, V>,
+    told: &mut SortedMap<K, V>,
     key: K,
     now: Option<V>,
     item: impl Fn(&V) -> assignment_change::Item,
@@ -280,13 +282,13 @@ fn service_item(service: &VirtualService) -> assignment_change::Item {
 }
 
 /// The networks that span nodes on which a node has tasks that have not ended.
-pub(super) fn networks_of(tables: &Tables, node: &NodeId) -> BTreeSet<NetworkId> {
+pub(super) fn networks_of(tables: &Tables, node: &NodeId) -> SortedSet<NetworkId> {
     let tasks = tables.tasks_on(node).filter(|task| holds_addresses(task) && task.status.state >= TaskState::Assigned);
     let own = tasks.flat_map(|task| task.addresses.iter().map(|given| given.network.clone()));
     // Every node is on the routing mesh as soon as a service uses it.
     let mesh = mesh::network(tables).filter(|_| is_meshed(tables)).map(|network| network.id.clone());
     let by_hand = tables.attachments().by(Index::Node, node.as_str()).map(|attachment| attachment.network.clone());
-    own.chain(by_hand).chain(mesh).into_set()
+    own.chain(by_hand).chain(mesh).collect()
 }
 
 fn on<'a>(given: &'a [NetworkAddresses], network: &NetworkId) -> Option<&'a NetworkAddresses> {

@@ -9,6 +9,7 @@ use hoist_proto::{
 use hoist_queue::Never;
 use hoist_scheduler::Constraint;
 use hoist_store::{Tables, Tx};
+use hoist_toolbox::SortedSet;
 
 use super::{Refusal, View, is_admin};
 use crate::protocol_version;
@@ -167,7 +168,7 @@ fn constraints(texts: &[String]) -> Result<(), Refusal> {
 }
 
 pub(crate) fn check_rules(spec: &QueueSpec) -> Result<(), Refusal> {
-    let mut names = std::collections::BTreeSet::new();
+    let mut names = SortedSet::new();
     for partition in &spec.partitions {
         if partition.name.is_empty() || !names.insert(&partition.name) {
             return Err(Refusal::invalid(format!("partition {:?} needs a unique name", partition.name)));

@@ -5,7 +5,7 @@ use std::{collections::HashMap, hash::Hash, sync::Arc};
 use hoist_choice::{Request, StandIns, Which, offer, stand_ins};
 use hoist_proto::spec::{AssignedDevice, DeviceKind, DeviceRequest, JobResources, Node};
 use hoist_queue::{Choice, Machine, Pick, Room, Want};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 
 /// The device requests of all jobs, without duplicates.
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ fn want(request: &DeviceRequest) -> Want {
     // Several names may mean one device, so a request by name counts as one choice, weighted by the number of names.
     let (count, devices) = match &looked_at.which {
         Which::Count(count) => (*count, 1),
-        Which::Names(names) => (1, names.iter().into_set().len()),
+        Which::Names(names) => (1, names.iter().collect::<SortedSet<_>>().len()),
         Which::All => (1, 1),
     };
     let part = looked_at.share.map_or(1.0, |share| share.fraction);

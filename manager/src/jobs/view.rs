@@ -1,9 +1,6 @@
 //! Builds the input of each pass of the queue from the tables.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-};
+use std::{collections::HashMap, sync::Arc};
 
 use hoist_proto::{
     clock::Timestamp,
@@ -20,7 +17,7 @@ use hoist_queue::{
 };
 use hoist_scheduler::{Constraint, holds_devices, never_met};
 use hoist_store::Tables;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 
 use super::{
     account::usage_of,
@@ -293,7 +290,7 @@ impl View {
 
     /// Returns the resources that the job's tasks hold, by node.
     fn placements(&self, tables: &Tables, job: &Job) -> Vec<Placement> {
-        let mut on: BTreeMap<usize, Placement> = BTreeMap::new();
+        let mut on: SortedMap<usize, Placement> = SortedMap::new();
         let place = |id: &NodeId| self.place_of(id);
         for node in job.status.nodes.iter().filter_map(place) {
             let placement = on.entry(node).or_insert_with(|| Placement { node, ..Placement::default() });

@@ -1,7 +1,5 @@
 //! The routing mesh: its network, the nodes' own addresses on it, and which service holds which port.
 
-use std::collections::BTreeMap;
-
 use hoist_proto::{
     id::{NetworkId, NodeId, ServiceId},
     protocol::Protocol as Version,
@@ -11,6 +9,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
+use hoist_toolbox::SortedMap;
 
 use super::is_cluster;
 
@@ -105,8 +104,8 @@ fn wanted(spec: &ServiceSpec) -> Vec<(Protocol, Option<u16>, u16)> {
 }
 
 /// Returns which service holds which port of the mesh, leaving out the service `but`.
-fn taken(tables: &Tables, but: &ServiceId) -> BTreeMap<(Protocol, u16), String> {
-    let mut all = BTreeMap::new();
+fn taken(tables: &Tables, but: &ServiceId) -> SortedMap<(Protocol, u16), String> {
+    let mut all = SortedMap::new();
     for service in tables.services().iter().filter(|service| service.id != *but) {
         let given = service.mesh.iter().flat_map(|mesh| &mesh.ports);
         all.extend(given.map(|port| ((port.protocol, port.published), service.spec.name.clone())));

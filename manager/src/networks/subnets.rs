@@ -1,10 +1,10 @@
 //! Chooses the identifier and the subnets of a network that spans nodes.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::net::IpAddr;
 
 use hoist_proto::spec::{ClusterNetwork, IpamPool, NetworkAllocation, NetworkSpec};
 use hoist_store::Tables;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 use ipnet::{IpNet, Ipv6Net};
 
 /// The same as Docker's: lower identifiers are left for users to choose.
@@ -22,7 +22,7 @@ pub(crate) fn allocate(tables: &Tables, network: &ClusterNetwork) -> Result<Netw
 
 fn identifier(tables: &Tables, network: &ClusterNetwork) -> Result<u32, String> {
     let others = tables.networks().iter().filter(|other| other.id != network.id);
-    let used: BTreeSet<u32> = others.filter_map(|other| other.allocation.as_ref()).map(|a| a.vni).into_set();
+    let used: SortedSet<u32> = others.filter_map(|other| other.allocation.as_ref()).map(|a| a.vni).collect();
     if let Some(list) = network.spec.options.get(VXLAN_LIST) {
         let first = list.split(',').next().unwrap_or_default().trim();
         let vni = first.parse().ok().filter(|vni| (1..=LAST_VNI).contains(vni));

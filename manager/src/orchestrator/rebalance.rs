@@ -1,13 +1,13 @@
 //! Moves tasks to nodes that have joined or come back, for services whose policy says so.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use hoist_proto::{
     id::NodeId,
     spec::{Availability, Lifecycle, Node, NodeState, Rebalance, Service, ServiceMode, UpdateState},
 };
 use hoist_store::{Store, StoreError, Tables, Wake};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -70,8 +70,8 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
     }
 }
 
-fn usable_nodes(tables: &Tables) -> BTreeSet<NodeId> {
-    tables.nodes().iter().filter(|node| is_usable(node)).map(|node| node.id.clone()).into_set()
+fn usable_nodes(tables: &Tables) -> SortedSet<NodeId> {
+    tables.nodes().iter().filter(|node| is_usable(node)).map(|node| node.id.clone()).collect()
 }
 
 fn is_usable(node: &Node) -> bool {

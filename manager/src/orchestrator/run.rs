@@ -1,10 +1,6 @@
 //! The orchestrator's loop: the first pass handles everything, later ones only what changed.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
@@ -16,7 +12,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Commit, Index, Store, StoreError, Tables, Wake};
-use hoist_toolbox::Gather;
+use hoist_toolbox::{SortedMap, SortedSet};
 use tokio_util::sync::CancellationToken;
 
 use super::{Step, decide, decide::displaced};
@@ -29,7 +25,7 @@ pub(super) const BATCH: usize = 2000;
 #[derive(Debug, Default)]
 struct Dirty {
     everything: bool,
-    services: BTreeSet<ServiceId>,
+    services: SortedSet<ServiceId>,
     /// Whether a network, volume, secret or config may have lost its last user.
     unused: bool,
 }
@@ -38,9 +34,9 @@ struct Dirty {
 #[derive(Debug, Default)]
 struct Memory {
     /// The services that depend on the one with this name.
-    dependents: BTreeMap<String, BTreeSet<ServiceId>>,
+    dependents: SortedMap<String, SortedSet<ServiceId>>,
     /// Services that must be checked again at a certain time, even if nothing changes until then.
-    alarms: BTreeMap<ServiceId, Timestamp>,
+    alarms: SortedMap<ServiceId, Timestamp>,
 }
 
 impl Memory {
@@ -75,7 +71,7 @@ impl Memory {
 
 impl Dirty {
     fn everything() -> Self {
-        Self { everything: true, services: BTreeSet::new(), unused: true }
+        Self { everything: true, services: SortedSet::new(), unused: true }
     }
 
     fn note(&mut self, memory: &mut Memory, tables: &Tables, commit: &Commit) {
@@ -227,7 +223,7 @@ async fn sleep_until(now: Timestamp, wake: Option<Timestamp>) {
 #[derive(Debug)]
 enum Pass {
     /// `later` are services for which the transaction had no room.
-    Done { later: BTreeSet<ServiceId> },
+    Done { later: SortedSet<ServiceId> },
     /// The log could not be written; all is to be tried again.
     Failed(Timestamp),
 }
@@ -235,7 +231,7 @@ enum Pass {
 /// Handles the dirty services in one transaction.
 async fn pass(store: &Store, dirty: Dirty, memory: &mut Memory, sweep: &mut Sweep) -> Result<Pass, StoreError> {
     if !dirty.everything && dirty.services.is_empty() && !dirty.unused {
-        return Ok(Pass::Done { later: BTreeSet::new() });
+        return Ok(Pass::Done { later: SortedSet::new() });
     }
     let now = store.clock().now();
     let outcome = store
@@ -246,7 +242,7 @@ async fn pass(store: &Store, dirty: Dirty, memory: &mut Memory, sweep: &mut Swee
                 dirty.services.iter().filter_map(|id| tx.services().get(id)).cloned().collect()
             };
             let mut alarms = Vec::new();
-            let (mut left, mut later) = (BATCH, BTreeSet::new());
+            let (mut left, mut later) = (BATCH, SortedSet::new());
             for service in services {
                 if left == 0 {
                     later.insert(service.id.clone());
@@ -324,14 +320,14 @@ pub(crate) fn unused(tables: &Tables) -> Vec<Step> {
             }
         }
     }
-    let orphaned = |labels: &BTreeMap<String, String>| {
+    let orphaned = |labels: &SortedMap<String, String>| {
         labels.get(PROJECT).is_some_and(|project| {
             tables.services().by(Index::Project, project).next().is_none()
                 && tables.tasks().by(Index::Project, project).next().is_none()
         })
     };
     let replaced =
-        |labels: &BTreeMap<String, String>, id: &str| labels.contains_key(REPLACED) && !is_file_used(tables, id);
+        |labels: &SortedMap<String, String>, id: &str| labels.contains_key(REPLACED) && !is_file_used(tables, id);
     for secret in tables.secrets().iter() {
         if orphaned(&secret.labels) || replaced(&secret.labels, secret.id.as_str()) {
             steps.push(Step::RemoveSecret { secret: secret.id.clone(), name: secret.name.clone() });
@@ -348,15 +344,15 @@ pub(crate) fn unused(tables: &Tables) -> Vec<Step> {
 /// The networks and volumes that tasks use.
 #[derive(Default)]
 struct Held {
-    networks: BTreeSet<NetworkId>,
-    volumes: BTreeSet<VolumeId>,
+    networks: SortedSet<NetworkId>,
+    volumes: SortedSet<VolumeId>,
 }
 
 impl Held {
     /// Finds out which of these are in use. While a large project is removed, its first task tells that.
     fn among(tables: &Tables, networks: &[&Arc<ClusterNetwork>], volumes: &[&Arc<ClusterVolume>]) -> Self {
-        let mut other_networks: BTreeSet<&NetworkId> = networks.iter().map(|network| &network.id).into_set();
-        let mut other_volumes: BTreeSet<&VolumeId> = volumes.iter().map(|volume| &volume.id).into_set();
+        let mut other_networks: SortedSet<&NetworkId> = networks.iter().map(|network| &network.id).collect();
+        let mut other_volumes: SortedSet<&VolumeId> = volumes.iter().map(|volume| &volume.id).collect();
         let mut held = Self::default();
         for task in tables.tasks().iter() {
             held.networks.extend(task.spec.networks.iter().filter(|id| other_networks.remove(id)).cloned());

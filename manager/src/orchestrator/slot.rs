@@ -1,9 +1,6 @@
 //! A service's slots, and the tasks in them.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use hoist_proto::{
     id::NodeId,
@@ -11,8 +8,7 @@ use hoist_proto::{
 };
 use hoist_scheduler::{Needs, fits};
 use hoist_store::Tables;
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap, SortedSet};
 
 use super::{
     decide::{Context, is_done},
@@ -64,7 +60,7 @@ fn oldest_first(slot: &mut Slot) {
 /// Later passes fill the others.
 pub(crate) fn replicated(tables: &Tables, service: &Service, replicas: u32) -> Vec<Slot> {
     let empty = |number| Slot { number, node: None, wanted: number <= replicas, tasks: Vec::new() };
-    let mut slots: BTreeMap<u32, Slot> = BTreeMap::new();
+    let mut slots: SortedMap<u32, Slot> = SortedMap::new();
     for task in tables.tasks_of(&service.id) {
         slots.entry(task.slot).or_insert_with(|| empty(task.slot)).tasks.push(task.clone());
     }
@@ -79,13 +75,13 @@ pub(crate) fn replicated(tables: &Tables, service: &Service, replicas: u32) -> V
 /// Returns the slots of a global service: one on each suitable node.
 pub(crate) fn global(context: &mut Context<'_>, service: &Service) -> Vec<Slot> {
     let tables = context.tables;
-    let mut slots: BTreeMap<NodeId, Slot> = BTreeMap::new();
+    let mut slots: SortedMap<NodeId, Slot> = SortedMap::new();
     let needs = Needs::of(&new_task(service, 0, None, (context.new_id)()));
     // A task keeps its device, even if the device is set aside or its driver does not respond.
     let with_devices = needs.without_devices();
-    let with_tasks: BTreeSet<&NodeId> = tables.tasks_of(&service.id).filter_map(|task| task.node.as_ref()).into_set();
+    let with_tasks: SortedSet<&NodeId> = tables.tasks_of(&service.id).filter_map(|task| task.node.as_ref()).collect();
     let done = tables.tasks_of(&service.id).filter(|task| is_done(service, task));
-    let done: BTreeSet<&NodeId> = done.filter_map(|task| task.node.as_ref()).into_set();
+    let done: SortedSet<&NodeId> = done.filter_map(|task| task.node.as_ref()).collect();
     for node in tables.nodes().iter() {
         let keeps = node.spec.availability == Availability::Pause || node.status.state == NodeState::Unknown;
         let has = with_tasks.contains(&node.id);

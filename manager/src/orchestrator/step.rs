@@ -8,6 +8,7 @@ use hoist_proto::{
     spec::{ClusterNetwork, ClusterVolume, Config, Secret, Service, Task, TaskState},
 };
 use hoist_store::{StoreError, Tx};
+use hoist_toolbox::SortedMap;
 
 use crate::tasks::skip_allocator;
 
@@ -16,7 +17,7 @@ use crate::tasks::skip_allocator;
 pub(crate) enum Step {
     Create { task: Box<Task>, cause: String },
     Desire { task: TaskId, name: String, desired: TaskState, cause: String },
-    Start { task: TaskId, name: String, with: std::collections::BTreeMap<String, String> },
+    Start { task: TaskId, name: String, with: SortedMap<String, String> },
     Forget { task: TaskId, name: String, cause: String },
     Service { service: Box<Service>, cause: String },
     RemoveService { service: ServiceId, name: String },

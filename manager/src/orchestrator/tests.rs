@@ -7,6 +7,7 @@ use hoist_proto::{
     spec::{Health, Lifecycle, Service, Task, TaskState},
 };
 use hoist_store::StoreError;
+use hoist_toolbox::SortedMap;
 use proptest::prelude::*;
 
 use crate::testing::{World, exited, willing};
@@ -417,7 +418,7 @@ fn one_container_a_slot(world: &World) {
 
 /// How many of its tasks run on each node.
 fn spread_of(world: &World, service: &str) -> Vec<usize> {
-    let mut counts: std::collections::BTreeMap<_, usize> = Default::default();
+    let mut counts: SortedMap<_, usize> = Default::default();
     world.store.view(|tables| {
         for task in tables.tasks().iter().filter(|task| task.service_name.ends_with(service)) {
             if task.status.state == TaskState::Running && task.desired == TaskState::Running {

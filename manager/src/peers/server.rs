@@ -58,7 +58,7 @@ impl RaftService {
     }
 }
 
-#[tonic::async_trait]
+#[hoist_toolbox::boxed]
 impl raft_server::Raft for RaftService {
     async fn messages(&self, request: Request<Streaming<RaftMessages>>) -> Result<Response<RaftDone>, Status> {
         caller::with_role(&request, Role::Manager)?;

@@ -161,18 +161,17 @@ fn whereabouts<'a>(tables: &'a Tables, service: &Service, task: &Task) -> Option
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-
     use hoist_proto::spec::{Availability, Node};
     use hoist_store::{StoreError, Tx};
+    use hoist_toolbox::{SortedMap, SortedSet};
 
     use super::*;
     use crate::testing::World;
 
     /// On which nodes the tasks of each service run.
-    fn nodes(world: &World) -> BTreeMap<String, BTreeSet<NodeId>> {
+    fn nodes(world: &World) -> SortedMap<String, SortedSet<NodeId>> {
         world.store.view(|tables| {
-            let mut nodes = BTreeMap::<String, BTreeSet<NodeId>>::new();
+            let mut nodes = SortedMap::<String, SortedSet<NodeId>>::new();
             for task in tables.tasks().iter().filter(|task| task.status.state == TaskState::Running) {
                 nodes.entry(task.service_name.to_string()).or_default().extend(task.node.clone());
             }

@@ -2,7 +2,7 @@
 //! one has to run there, and waits when it cannot.
 
 use std::{
-    collections::{BTreeSet, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     sync::Arc,
 };
 
@@ -15,8 +15,7 @@ use hoist_proto::{
     text::Text,
 };
 use hoist_store::{Index, StoreError, Tables, Tx};
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedSet};
 
 use crate::tasks::{is_lost, is_moved, node_name};
 
@@ -85,7 +84,7 @@ impl Slots {
 /// Volumes that services mount together, by project.
 #[derive(Debug, Default)]
 pub(crate) struct Companions {
-    projects: HashMap<Text, HashMap<VolumeId, Arc<BTreeSet<VolumeId>>>>,
+    projects: HashMap<Text, HashMap<VolumeId, Arc<SortedSet<VolumeId>>>>,
 }
 
 impl Companions {
@@ -93,8 +92,8 @@ impl Companions {
     fn nodes(&mut self, tables: &Tables, task: &Task) -> Vec<NodeId> {
         let Some(project) = &task.project else { return Vec::new() };
         let groups = self.projects.entry(project.clone()).or_insert_with(|| groups(tables, project));
-        let volumes: BTreeSet<&VolumeId> =
-            task.spec.volumes.iter().filter_map(|id| groups.get(id)).flat_map(|group| group.iter()).into_set();
+        let volumes: SortedSet<&VolumeId> =
+            task.spec.volumes.iter().filter_map(|id| groups.get(id)).flat_map(|group| group.iter()).collect();
         let volumes = volumes.into_iter().filter_map(|id| tables.get::<ClusterVolume>(id));
         let mut nodes: Vec<NodeId> = volumes.filter_map(|volume| volume.nodes.last().cloned()).collect();
         nodes.dedup();
@@ -102,14 +101,14 @@ impl Companions {
     }
 }
 
-fn groups(tables: &Tables, project: &str) -> HashMap<VolumeId, Arc<BTreeSet<VolumeId>>> {
-    let mut groups: HashMap<VolumeId, Arc<BTreeSet<VolumeId>>> = HashMap::new();
+fn groups(tables: &Tables, project: &str) -> HashMap<VolumeId, Arc<SortedSet<VolumeId>>> {
+    let mut groups: HashMap<VolumeId, Arc<SortedSet<VolumeId>>> = HashMap::new();
     for service in tables.services().by(Index::Project, project) {
         let volumes = &service.spec.task.volumes;
         if volumes.len() < 2 || !matches!(service.spec.mode, ServiceMode::Replicated { .. }) {
             continue;
         }
-        let mut all: BTreeSet<VolumeId> = volumes.iter().cloned().into_set();
+        let mut all: SortedSet<VolumeId> = volumes.iter().cloned().collect();
         all.extend(volumes.iter().filter_map(|id| groups.get(id)).flat_map(|group| group.iter().cloned()));
         let all = Arc::new(all);
         groups.extend(all.iter().map(|id| (id.clone(), all.clone())));

@@ -1,6 +1,6 @@
 //! The loop: whenever jobs, their tasks or nodes change, and when a job's time is up.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
@@ -8,6 +8,7 @@ use hoist_proto::{
 };
 use hoist_queue::{Plan, Reason, plan};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, Wake};
+use hoist_toolbox::SortedMap;
 use tokio_util::sync::CancellationToken;
 
 use super::{begin, begin::Place, recur, settle};
@@ -156,8 +157,8 @@ pub(crate) async fn pass(store: &Store, uses: &Uses, sweep: &mut Sweep) -> Resul
 }
 
 /// Returns how many jobs are in each state.
-fn states(tables: &Tables) -> BTreeMap<JobState, usize> {
-    let mut states = BTreeMap::new();
+fn states(tables: &Tables) -> SortedMap<JobState, usize> {
+    let mut states = SortedMap::new();
     tables.jobs().iter().for_each(|job| *states.entry(job.status.state).or_default() += 1);
     states
 }

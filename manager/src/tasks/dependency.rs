@@ -1,10 +1,8 @@
 //! Checks whether a service's dependencies have got far enough.
 
-use std::collections::BTreeMap;
-
 use hoist_proto::spec::{Dependency, DependencyCondition, Health, Lifecycle, Service, ServiceMode, Task, TaskState};
 use hoist_store::Tables;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use super::{Verdict, short_name, verdict};
 
@@ -20,7 +18,7 @@ pub(crate) enum Condition {
 
 /// Returns the tasks that count: the newest one of each slot.
 fn current<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Task> {
-    let mut newest: BTreeMap<(u32, Option<&str>), &Task> = BTreeMap::new();
+    let mut newest: SortedMap<(u32, Option<&str>), &Task> = SortedMap::new();
     for task in tables.tasks_of(&service.id) {
         let key = (task.slot, (task.slot == 0).then(|| task.node.as_ref().map_or("", |n| n.as_str())));
         let slot = newest.entry(key).or_insert(task);
@@ -130,7 +128,7 @@ pub(crate) fn waited_for(service: &Service) -> impl Iterator<Item = &Dependency>
 }
 
 /// Returns the digests of dependencies with `restart: true`, as they are when a task is started now.
-pub(crate) fn started_with(tables: &Tables, service: &Service) -> BTreeMap<String, String> {
+pub(crate) fn started_with(tables: &Tables, service: &Service) -> SortedMap<String, String> {
     service
         .spec
         .depends_on
@@ -138,7 +136,7 @@ pub(crate) fn started_with(tables: &Tables, service: &Service) -> BTreeMap<Strin
         .filter(|dependency| dependency.restart)
         .filter_map(|dependency| tables.services().named(&dependency.service))
         .map(|other| (other.spec.name.clone(), other.spec_hash.clone()))
-        .into_map()
+        .collect()
 }
 
 /// Returns a dependency with `restart: true` that has been updated since the task was started.

@@ -1,9 +1,6 @@
 //! One table for each kind, and the ways to find a record in it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    sync::Arc,
-};
+use std::{collections::HashMap, sync::Arc};
 
 use hoist_proto::{
     id::{NodeId, ServiceId},
@@ -13,20 +10,21 @@ use hoist_proto::{
         TaskSpec,
     },
 };
+use hoist_toolbox::{SortedMap, SortedSet};
 
 use crate::{Change, Event, Index, Kind, Object, Record, texts::Texts};
 
 /// All records of one kind, by their id and by the other keys under which they are found.
 #[derive(Debug, Clone)]
 pub struct Table<T: Record> {
-    rows: BTreeMap<T::Id, Arc<T>>,
+    rows: SortedMap<T::Id, Arc<T>>,
     /// One map for each [`Index`].
-    index: [HashMap<String, BTreeSet<T::Id>>; Index::COUNT],
+    index: [HashMap<String, SortedSet<T::Id>>; Index::COUNT],
 }
 
 impl<T: Record> Default for Table<T> {
     fn default() -> Self {
-        Self { rows: BTreeMap::new(), index: Default::default() }
+        Self { rows: SortedMap::new(), index: Default::default() }
     }
 }
 

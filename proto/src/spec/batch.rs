@@ -1,5 +1,6 @@
 //! Jobs that run a Slurm script: the data behind Slurm's variables and commands inside the job.
 
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 /// The facts about a job's script that the queue needs. Everything else is in the container's definition.
@@ -72,7 +73,7 @@ pub struct QueueNode {
     pub nano_cpus: u64,
     pub memory: u64,
     /// Number of devices by kind.
-    pub devices: std::collections::BTreeMap<String, u32>,
+    pub devices: SortedMap<String, u32>,
     /// Resources that the node's jobs use.
     pub taken_nano_cpus: u64,
     pub taken_memory: u64,

@@ -1,11 +1,11 @@
 //! The cluster's other records: nodes, networks, volumes, secrets, configs.
 
 use std::{
-    collections::BTreeMap,
     net::{IpAddr, Ipv6Addr},
     time::Duration,
 };
 
+use hoist_toolbox::SortedMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -76,7 +76,7 @@ pub struct RaftMember {
 #[serde(default)]
 pub struct NodeSpec {
     pub name: Option<String>,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     pub availability: Availability,
     pub role: Role,
 }
@@ -108,9 +108,9 @@ pub struct NodeDescription {
     pub nano_cpus: u64,
     pub memory: u64,
     pub engine_version: String,
-    pub engine_labels: BTreeMap<String, String>,
+    pub engine_labels: SortedMap<String, String>,
     /// Counted generic resources by kind.
-    pub generic_resources: BTreeMap<String, u64>,
+    pub generic_resources: SortedMap<String, u64>,
     /// Its devices, which are assigned to tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<DeviceKind>,
@@ -221,7 +221,7 @@ pub struct Secret {
     pub id: SecretId,
     pub meta: Meta,
     pub name: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     pub data: Vec<u8>,
     /// The driver that fills in the text's placeholders on the node, before a container sees it.
     #[serde(default)]
@@ -241,7 +241,7 @@ pub struct Config {
     pub id: ConfigId,
     pub meta: Meta,
     pub name: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     pub data: Vec<u8>,
     /// The driver that fills in the text's placeholders on the node, before a container sees it.
     #[serde(default)]
@@ -253,7 +253,7 @@ pub struct Config {
 #[serde(default)]
 pub struct DriverChoice {
     pub name: String,
-    pub options: BTreeMap<String, String>,
+    pub options: SortedMap<String, String>,
 }
 
 /// The cluster itself.
@@ -281,7 +281,7 @@ pub struct Cluster {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterSpec {
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     /// The time between an agent's heartbeats.
     pub heartbeat: Duration,
     /// How long a node's certificate is valid.
@@ -306,7 +306,7 @@ pub struct ClusterSpec {
 impl Default for ClusterSpec {
     fn default() -> Self {
         Self {
-            labels: BTreeMap::new(),
+            labels: SortedMap::new(),
             heartbeat: Duration::from_secs(5),
             certificate_life: Duration::from_secs(90 * 24 * 3600),
             force_rotate: 0,

@@ -1,7 +1,8 @@
 //! A container as a user defines it: everything that `docker run` and a compose service can express.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Mount, NetworkAttachment, Resources, RunAs, Ulimit};
@@ -31,8 +32,8 @@ pub struct ContainerSpec {
     pub group_add: Vec<String>,
     pub hostname: Option<String>,
     pub domainname: Option<String>,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
+    pub annotations: SortedMap<String, String>,
     pub tty: bool,
     pub open_stdin: bool,
     pub stdin_once: bool,
@@ -71,11 +72,11 @@ pub struct ContainerSpec {
     pub resources: Resources,
     pub security: Security,
     pub namespaces: Namespaces,
-    pub sysctls: BTreeMap<String, String>,
+    pub sysctls: SortedMap<String, String>,
     pub ulimits: Vec<Ulimit>,
     /// Size of `/dev/shm` in bytes; `None` is 64 MiB.
     pub shm_size: Option<u64>,
-    pub storage_options: BTreeMap<String, String>,
+    pub storage_options: SortedMap<String, String>,
     pub oom_kill_disable: bool,
     pub oom_score_adj: Option<i32>,
     pub logging: Logging,
@@ -297,7 +298,7 @@ pub enum SeccompChoice {
 pub struct Logging {
     /// `None` is the daemon's default, `json-file` with rotation.
     pub driver: Option<String>,
-    pub options: BTreeMap<String, String>,
+    pub options: SortedMap<String, String>,
 }
 
 /// A command that runs in the container after its start or before its stop.

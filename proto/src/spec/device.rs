@@ -1,7 +1,6 @@
 //! Devices of a node, and their assignment to containers.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use hoist_toolbox::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 /// Devices that are interchangeable, except for their facts.
@@ -14,8 +13,8 @@ pub struct DeviceKind {
     /// Capabilities that requests can name, such as `gpu`.
     pub capabilities: Vec<String>,
     /// Names that stand for several devices, such as `all`.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub groups: BTreeSet<String>,
+    #[serde(skip_serializing_if = "SortedSet::is_empty")]
+    pub groups: SortedSet<String>,
     /// Any container can use them at any time; their use is not counted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub open: bool,
@@ -109,8 +108,8 @@ pub struct DeviceFacts {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub numa: Option<u32>,
     /// Proximity to other devices of the kind, by their names; greater is nearer.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub links: BTreeMap<String, u32>,
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub links: SortedMap<String, u32>,
 }
 
 /// A device, or a part of it, that is assigned to a container.

@@ -1,7 +1,8 @@
 //! Jobs, which wait until they can run; and the queue that they wait in.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use hoist_toolbox::SortedMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -90,7 +91,7 @@ pub struct JobSpec {
     pub begin: Option<Timestamp>,
     /// The job is ended if it has not started by then.
     pub deadline: Option<Timestamp>,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     /// The exact image, if a node of the cluster had it when the job was submitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<TaskImage>,
@@ -129,7 +130,7 @@ pub struct JobResources {
     /// Bytes.
     pub memory: u64,
     /// Number of devices by kind.
-    pub devices: BTreeMap<String, u32>,
+    pub devices: SortedMap<String, u32>,
     /// Requests for more than a number of devices: a certain model, a share of a device, or particular devices.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<DeviceRequest>,
@@ -284,8 +285,8 @@ pub struct Queue {
     /// Usage that counts against fair share: device milliseconds that decay over time, by user and project.
     pub fading: Vec<Fading>,
     /// Recurring jobs, by name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub crons: BTreeMap<String, Cron>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub crons: SortedMap<String, Cron>,
 }
 
 /// A recurring job.
@@ -328,8 +329,8 @@ pub struct CronSpec {
 pub struct QueueSpec {
     /// The first partition is the default; an empty list means one partition of all nodes.
     pub partitions: Vec<PartitionSpec>,
-    pub users: BTreeMap<String, AccountSpec>,
-    pub projects: BTreeMap<String, AccountSpec>,
+    pub users: SortedMap<String, AccountSpec>,
+    pub projects: SortedMap<String, AccountSpec>,
     pub reservations: Vec<ReservationSpec>,
     /// Usage counts half after this many hours.
     pub half_life_hours: u32,
@@ -360,8 +361,8 @@ impl Default for QueueSpec {
     fn default() -> Self {
         Self {
             partitions: Vec::new(),
-            users: BTreeMap::new(),
-            projects: BTreeMap::new(),
+            users: SortedMap::new(),
+            projects: SortedMap::new(),
             reservations: Vec::new(),
             half_life_hours: 7 * 24,
             aging_hours: 24,

@@ -1,10 +1,8 @@
 //! Networks as users define them, and a container's connections to them.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Meta, Protocol};
@@ -27,8 +25,8 @@ pub struct NetworkSpec {
     pub name: String,
     /// `bridge`, `host`, `none`, `overlay`, `macvlan`, `ipvlan`; empty is `bridge`.
     pub driver: String,
-    pub options: BTreeMap<String, String>,
-    pub labels: BTreeMap<String, String>,
+    pub options: SortedMap<String, String>,
+    pub labels: SortedMap<String, String>,
     /// Whether it has no connection to other networks.
     pub internal: bool,
     pub attachable: bool,
@@ -51,8 +49,8 @@ impl Default for NetworkSpec {
         Self {
             name: String::new(),
             driver: String::new(),
-            options: BTreeMap::new(),
-            labels: BTreeMap::new(),
+            options: SortedMap::new(),
+            labels: SortedMap::new(),
             internal: false,
             attachable: false,
             ingress: false,
@@ -71,7 +69,7 @@ impl Default for NetworkSpec {
 pub struct IpamSpec {
     /// Empty or `default`.
     pub driver: String,
-    pub options: BTreeMap<String, String>,
+    pub options: SortedMap<String, String>,
     pub pools: Vec<IpamPool>,
 }
 
@@ -84,7 +82,7 @@ pub struct IpamPool {
     pub ip_range: Option<String>,
     pub gateway: Option<IpAddr>,
     /// Addresses that containers never get, each with a name.
-    pub aux_addresses: BTreeMap<String, IpAddr>,
+    pub aux_addresses: SortedMap<String, IpAddr>,
 }
 
 /// A container's requested connection to a network.
@@ -103,7 +101,7 @@ pub struct NetworkAttachment {
     pub link_local: Vec<IpAddr>,
     pub mac: Option<String>,
     pub interface_name: Option<String>,
-    pub driver_options: BTreeMap<String, String>,
+    pub driver_options: SortedMap<String, String>,
     /// Networks are connected in order from the highest to the lowest.
     pub priority: i32,
     /// The network with the highest value provides the default route.

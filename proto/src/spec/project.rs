@@ -3,8 +3,9 @@
 //! These are the bodies and the event lines of `/hoist/v1/projects`. The project itself is sent as the canonical JSON
 //! of `hoist compose config`.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{fmt, time::Duration};
 
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -21,12 +22,12 @@ pub struct UpRequest {
     pub options: UpOptions,
     /// Credentials for registries, by the image that a service names: values of Docker's `X-Registry-Auth` header. Used
     /// only for this request's pulls, and not stored.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub credentials: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub credentials: SortedMap<String, String>,
     /// The secrets, configs and profiles that the project reads from files, by path: the files are the client's, and
     /// the manager that plans may be on another machine. The manager reads missing ones from its own disk.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub files: BTreeMap<String, GivenFile>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub files: SortedMap<String, GivenFile>,
     /// Paths that services mount and that exist only on the client's disks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_paths: Vec<String>,
@@ -69,7 +70,7 @@ pub struct UpOptions {
     /// Suppresses the warning about orphans.
     pub ignore_orphans: bool,
     /// Number of tasks by service; overrides the file.
-    pub scale: BTreeMap<String, u32>,
+    pub scale: SortedMap<String, u32>,
     /// Overrides every service's `pull_policy`.
     pub pull: Option<PullPolicy>,
     /// Maximum number of images that are fetched at once; `None` means no limit.
@@ -143,7 +144,7 @@ pub struct StartOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScaleOptions {
-    pub scale: BTreeMap<String, u32>,
+    pub scale: SortedMap<String, u32>,
 }
 
 /// The body of `rm`: removes stopped containers of services.
@@ -339,7 +340,7 @@ pub struct ServiceReady {
 pub struct ProjectSummary {
     pub name: String,
     /// Number of tasks in each state, in Docker's words: `running`, `exited`, `created`.
-    pub states: BTreeMap<String, u32>,
+    pub states: SortedMap<String, u32>,
     pub working_dir: String,
     pub config_files: Vec<String>,
 }

@@ -1,5 +1,6 @@
 //! Limits, reservations and devices.
 
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 /// A container's limits and reservations.
@@ -43,7 +44,7 @@ pub struct Resources {
     pub reserved_nano_cpus: Option<u64>,
     pub reserved_memory: Option<u64>,
     /// Generic resources reserved on the node, by kind: `--generic-resource gpu=2`.
-    pub reserved_generic: std::collections::BTreeMap<String, u64>,
+    pub reserved_generic: SortedMap<String, u64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,7 +79,7 @@ pub struct DeviceRequest {
     pub device_ids: Vec<String>,
     /// A device has to have all capabilities of any one inner list.
     pub capabilities: Vec<Vec<String>>,
-    pub options: std::collections::BTreeMap<String, String>,
+    pub options: SortedMap<String, String>,
 }
 
 impl DeviceRequest {

@@ -1,7 +1,8 @@
 //! A service: the definition from which tasks are created and kept running.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use hoist_toolbox::SortedMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +44,7 @@ pub struct Service {
 pub struct ServiceSpec {
     /// Unique in the cluster: `project_service` for a compose service.
     pub name: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: SortedMap<String, String>,
     /// Set for services that come from a compose file.
     pub compose: Option<ComposeOrigin>,
     pub mode: ServiceMode,
@@ -213,7 +214,7 @@ impl PlacementStrategy {
     ///
     /// # Errors
     /// Fails if the value is neither of the two.
-    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub fn of_labels(labels: &SortedMap<String, String>) -> Result<Self, String> {
         match labels.get(Self::LABEL).map(String::as_str) {
             None | Some("spread") => Ok(Self::Spread),
             Some("binpack") => Ok(Self::Binpack),
@@ -245,7 +246,7 @@ impl Rebalance {
     ///
     /// # Errors
     /// Fails if the value is neither of the two.
-    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub fn of_labels(labels: &SortedMap<String, String>) -> Result<Self, String> {
         match labels.get(Self::LABEL).map(String::as_str) {
             None | Some("on-request") => Ok(Self::OnRequest),
             Some("auto") => Ok(Self::Auto),
@@ -272,7 +273,7 @@ impl VolumePolicy {
     ///
     /// # Errors
     /// Fails if the value is neither of the two.
-    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub fn of_labels(labels: &SortedMap<String, String>) -> Result<Self, String> {
         match labels.get(Self::LABEL).map(String::as_str) {
             None | Some("stay") => Ok(Self::Stay),
             Some("anywhere") => Ok(Self::Anywhere),

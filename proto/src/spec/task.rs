@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +45,7 @@ pub struct Task {
     pub restarts: u32,
     /// The [`super::Service::spec_hash`] of each dependency with `restart: true` when this task was started.
     #[serde(default)]
-    pub started_with: std::collections::BTreeMap<String, String>,
+    pub started_with: SortedMap<String, String>,
     /// The task's addresses on networks that span nodes, assigned by the allocator.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<NetworkAddresses>,

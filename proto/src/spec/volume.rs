@@ -1,7 +1,6 @@
 //! Mounts and volumes.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 /// Something mounted into a container.
@@ -28,8 +27,8 @@ pub struct Mount {
     pub subpath: Option<String>,
     /// (volume) driver, options and labels of a volume that is created on demand.
     pub driver: Option<String>,
-    pub driver_options: BTreeMap<String, String>,
-    pub labels: BTreeMap<String, String>,
+    pub driver_options: SortedMap<String, String>,
+    pub labels: SortedMap<String, String>,
     /// (tmpfs) bytes.
     pub tmpfs_size: Option<u64>,
     /// (tmpfs) permission bits.
@@ -57,6 +56,6 @@ pub struct VolumeSpec {
     pub name: String,
     /// Empty is `local`.
     pub driver: String,
-    pub driver_options: BTreeMap<String, String>,
-    pub labels: BTreeMap<String, String>,
+    pub driver_options: SortedMap<String, String>,
+    pub labels: SortedMap<String, String>,
 }

@@ -14,14 +14,14 @@ mod tape;
 mod tests;
 mod undecodable;
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IgnoredAny};
 use serde_json::{Error, Value};
 
 use reader::Reader;
 use tape::Tape;
+
+use crate::SortedMap;
 
 /// Reads JSON text. An error has the position of a fault in the syntax, or the path of a wrong value.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
@@ -148,4 +148,4 @@ macro_rules! shared_json {
     };
 }
 
-shared_json!(Value, String, Vec<String>, Option<String>, Option<Vec<String>>, BTreeMap<String, String>, Option<u64>, Option<i64>, Option<u32>, Option<bool>);
+shared_json!(Value, String, Vec<String>, Option<String>, Option<Vec<String>>, SortedMap<String, String>, Option<u64>, Option<i64>, Option<u32>, Option<bool>);

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use hoist_toolbox::Gather;
 use hoist_toolbox::json;
 use redb::{Database, Durability, ReadableTable, ReadableTableMetadata, TableDefinition};
 use serde::{Deserialize, Serialize};
@@ -277,7 +276,7 @@ impl Cache {
             apply(&mut steps, &changes.steps);
             apply(&mut links, &changes.links);
         }
-        Ok(Records { steps: steps.into_iter().into_map(), links })
+        Ok(Records { steps: steps.into_iter().collect(), links })
     }
 
     /// Returns the layers in the trees of all records and builds, and deletes the links that no tree has any more.
@@ -364,7 +363,7 @@ fn apply<T: for<'de> Deserialize<'de>>(all: &mut HashMap<String, T>, changes: &H
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use hoist_toolbox::SortedMap;
 
     use super::*;
 
@@ -484,7 +483,8 @@ mod tests {
             let uses = cache.find("used", &cache.lease()).unwrap().map(|(record, _)| record.uses);
             (keys, uses, cache.alias("a").unwrap(), cache.layer("kept").unwrap().is_some())
         };
-        let digest = LayerDigest { diff_id: hoist_oci::Digest::of(b"d"), archive: 1, files: 1, blobs: BTreeMap::new() };
+        let digest =
+            LayerDigest { diff_id: hoist_oci::Digest::of(b"d"), archive: 1, files: 1, blobs: SortedMap::new() };
         for key in ["used", "held", "gone"] {
             put(&cache, key);
             cache.put_layer(key, &digest).unwrap();

@@ -1,10 +1,10 @@
 //! File trees in the cache. A tree is a list of links, each of which names the one below it, so that trees share all
 //! that they have in common and a further step costs one more link.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use hoist_toolbox::hex;
+use hoist_toolbox::{SortedMap, hex};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -130,7 +130,7 @@ impl Live {
 /// All records and links of the cache at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
-    pub steps: BTreeMap<String, Record>,
+    pub steps: SortedMap<String, Record>,
     pub(super) links: HashMap<String, SavedLink>,
 }
 

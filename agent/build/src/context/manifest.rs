@@ -1,9 +1,6 @@
 //! The list of a context's files, small enough to be sent for every build.
 
-use std::collections::BTreeMap;
-
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use super::ContextError;
@@ -99,7 +96,7 @@ impl Manifest {
 
     /// Returns the largest top-level entries with their size in bytes, the largest first.
     pub fn largest(&self, count: usize) -> Vec<(String, u64)> {
-        let mut tops: BTreeMap<&str, u64> = BTreeMap::new();
+        let mut tops: SortedMap<&str, u64> = SortedMap::new();
         for entry in &self.entries {
             if let EntryKind::File { size, .. } = entry.kind {
                 *tops.entry(entry.path.split('/').next().unwrap_or_default()).or_default() += size;
@@ -113,7 +110,7 @@ impl Manifest {
 
     /// Refuses paths that lead out of the tree, lead through a link, or occur twice.
     pub(super) fn validate(&self) -> Result<(), ContextError> {
-        let mut known: BTreeMap<&str, bool> = BTreeMap::new();
+        let mut known: SortedMap<&str, bool> = SortedMap::new();
         for entry in &self.entries {
             let wrong = |what: &str| Err(ContextError::Manifest(format!("{:?} {what}", entry.path)));
             let parts_are_names = entry.path.split('/').all(|part| !matches!(part, "" | "." | ".."));
@@ -134,8 +131,8 @@ impl Manifest {
 
     /// Returns the changes needed in a tree that contains `old`.
     pub(super) fn change_from(&self, old: &Manifest) -> Change {
-        let before: BTreeMap<&str, &Entry> = old.entries.iter().map(|entry| (entry.path.as_str(), entry)).into_map();
-        let mut kept: BTreeMap<&str, ()> = BTreeMap::new();
+        let before: SortedMap<&str, &Entry> = old.entries.iter().map(|entry| (entry.path.as_str(), entry)).collect();
+        let mut kept: SortedMap<&str, ()> = SortedMap::new();
         let mut change = Change::default();
         for (index, entry) in self.entries.iter().enumerate() {
             let same = before.get(entry.path.as_str()).filter(|old| match (&old.kind, &entry.kind) {

@@ -1,15 +1,14 @@
 //! Stores build contexts between builds, so that the next build of the same directory transfers only the changes.
 
 use std::{
-    collections::BTreeMap,
     io::Read,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, SystemTime},
 };
 
-use hoist_toolbox::Replace;
 use hoist_toolbox::json;
+use hoist_toolbox::{Replace, SortedMap};
 use sha2::{Digest, Sha256};
 
 use super::{
@@ -34,7 +33,7 @@ pub struct ContextStore {
 #[derive(Debug)]
 struct Inner {
     root: PathBuf,
-    trees: Mutex<BTreeMap<u64, Tree>>,
+    trees: Mutex<SortedMap<u64, Tree>>,
 }
 
 #[derive(Debug)]
@@ -73,7 +72,7 @@ impl ContextStore {
     /// A directory that cannot be created or read.
     pub fn open(root: &Path) -> Result<Self, ContextError> {
         std::fs::create_dir_all(root).map_err(ContextError::io("make", root))?;
-        let mut trees = BTreeMap::new();
+        let mut trees = SortedMap::new();
         for entry in std::fs::read_dir(root).map_err(ContextError::io("list", root))? {
             let path = entry.map_err(ContextError::io("list", root))?.path();
             let id = path.file_name().and_then(|name| name.to_str()).and_then(|name| name.parse::<u64>().ok());
@@ -87,7 +86,7 @@ impl ContextStore {
         Ok(store)
     }
 
-    fn trees(&self) -> MutexGuard<'_, BTreeMap<u64, Tree>> {
+    fn trees(&self) -> MutexGuard<'_, SortedMap<u64, Tree>> {
         self.inner.trees.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

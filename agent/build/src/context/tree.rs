@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 
 use super::{ContextError, Entry, EntryKind, Manifest, manifest::Change};
@@ -67,7 +67,7 @@ pub(super) fn write_file(
 
 /// Sets the modes and times that have changed, or that writing has changed; directories from the deepest up.
 pub(super) fn finish(root: &Path, manifest: &Manifest, change: &Change) -> Result<(), ContextError> {
-    let moved: std::collections::BTreeSet<&str> = change
+    let moved: SortedSet<&str> = change
         .remove
         .iter()
         .map(String::as_str)
@@ -79,8 +79,8 @@ pub(super) fn finish(root: &Path, manifest: &Manifest, change: &Change) -> Resul
                 .filter_map(|index| Some(manifest.entries.get(*index)?.path.as_str())),
         )
         .filter_map(|path| path.rsplit_once('/').map(|(parent, _)| parent))
-        .into_set();
-    let listed: std::collections::BTreeSet<usize> = change.make.iter().chain(&change.touch).copied().into_set();
+        .collect();
+    let listed: SortedSet<usize> = change.make.iter().chain(&change.touch).copied().collect();
     for (index, entry) in manifest.entries.iter().enumerate().rev() {
         let is_link = matches!(entry.kind, EntryKind::Link { .. });
         if is_link || !(listed.contains(&index) || moved.contains(entry.path.as_str())) {

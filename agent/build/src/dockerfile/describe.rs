@@ -1,10 +1,10 @@
 //! Describes a Dockerfile: the parameters of a target, the targets, and the findings of the checks. The output has the
 //! form of BuildKit's frontend (`--call`), as JSON and as text.
 
-use std::{cell::RefCell, collections::BTreeSet, fmt::Write};
+use std::{cell::RefCell, fmt::Write};
 
 use base64::Engine as _;
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedSet, json};
 use serde::Serialize;
 
 use super::{
@@ -209,11 +209,11 @@ fn outline(file: &Dockerfile, global: &GlobalScope, plan: &Plan) -> Result<Outli
     let target = &plan.stages[plan.target];
     found.name = target.name.clone().unwrap_or_default();
     found.description = said_of(&file.instructions[target.from], &found.name);
-    let used = RefCell::new(BTreeSet::new());
-    let mut seen = BTreeSet::new();
-    let mut secrets = BTreeSet::new();
-    let mut agents = BTreeSet::new();
-    let mut caches = BTreeSet::new();
+    let used = RefCell::new(SortedSet::new());
+    let mut seen = SortedSet::new();
+    let mut secrets = SortedSet::new();
+    let mut agents = SortedSet::new();
+    let mut caches = SortedSet::new();
     let mut own = Vec::new();
     for index in &plan.order {
         let stage = &plan.stages[*index];
@@ -403,7 +403,7 @@ fn findings(name: &str, text: &str, warnings: &[Warning]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use hoist_toolbox::SortedMap;
 
     use super::*;
     use crate::dockerfile::{Platform, parse};
@@ -415,7 +415,7 @@ mod tests {
     fn ask(question: Question, target: Option<&str>) -> Description {
         let file = parse("Dockerfile", TEXT.as_bytes()).unwrap();
         let local = Platform::host();
-        let args = BTreeMap::from([("WHO".to_owned(), "you".to_owned())]);
+        let args = SortedMap::from([("WHO".to_owned(), "you".to_owned())]);
         let global = GlobalScope::new(&file, &args, &local, &local).unwrap();
         let plan = Plan::new(&file, &global, [], target).unwrap();
         describe(question, (&file, TEXT), &global, &plan, &[]).unwrap()

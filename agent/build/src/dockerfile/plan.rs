@@ -1,8 +1,8 @@
 //! Plans the stages of a Dockerfile: what each `FROM`, `--from` and `from=` refers to, and which stages a target needs.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::ops::Range;
 
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 
 use super::{Dockerfile, Error, From, GlobalScope, Instruction, Kind, MountKind, Span, Word, words::near};
 
@@ -53,7 +53,7 @@ pub struct Plan {
     pub order: Vec<usize>,
     /// All stages, each after those that it needs itself.
     sorted: Vec<usize>,
-    contexts: BTreeSet<String>,
+    contexts: SortedSet<String>,
 }
 
 impl Plan {
@@ -69,7 +69,7 @@ impl Plan {
         contexts: impl IntoIterator<Item = String>,
         target: Option<&str>,
     ) -> Result<Self, Error> {
-        let contexts = contexts.into_iter().map(|name| familiar(&name)).into_set();
+        let contexts = contexts.into_iter().map(|name| familiar(&name)).collect::<SortedSet<_>>();
         let mut plan = Self { stages: Vec::new(), target: 0, order: Vec::new(), sorted: Vec::new(), contexts };
         plan.read(file, global).map_err(|error| error.in_file(&file.name))?;
         plan.target = plan.find_target(file, target)?;
@@ -291,7 +291,7 @@ fn familiar(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use hoist_toolbox::SortedMap;
 
     use super::*;
     use crate::dockerfile::{Platform, parse};
@@ -299,7 +299,7 @@ mod tests {
     fn plan_with(source: &str, contexts: &[&str], target: Option<&str>) -> Result<Plan, String> {
         let file = parse("Dockerfile", source.as_bytes()).unwrap();
         let local = Platform::host();
-        let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
+        let global = GlobalScope::new(&file, &SortedMap::new(), &local, &local).unwrap();
         Plan::new(&file, &global, contexts.iter().map(|name| (*name).to_owned()), target)
             .map_err(|error| error.to_string())
     }

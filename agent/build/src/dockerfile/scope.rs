@@ -1,8 +1,8 @@
 //! The scopes of variables, as in the reference's sections `ARG`, `ENV` and "Predefined ARGs".
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hoist_toolbox::SortedMap;
 use indexmap::IndexMap;
 
 use super::{ArgDecl, Dockerfile, Error, ExpandError, Kind, Lexer, Pair, Platform, Word};
@@ -78,8 +78,8 @@ impl Word {
 /// The variables that `FROM` sees: the platform arguments and the `ARG`s before the first `FROM`.
 #[derive(Clone, Debug)]
 pub struct GlobalScope {
-    build_args: BTreeMap<String, String>,
-    values: BTreeMap<String, String>,
+    build_args: SortedMap<String, String>,
+    values: SortedMap<String, String>,
     /// Declared by the file, with or without a value.
     declared: Vec<String>,
     /// The size of all names and values in bytes.
@@ -94,7 +94,7 @@ impl GlobalScope {
     /// If a default cannot be expanded, or the file is for another frontend.
     pub fn new(
         file: &Dockerfile,
-        build_args: &BTreeMap<String, String>,
+        build_args: &SortedMap<String, String>,
         target: &Platform,
         build: &Platform,
     ) -> Result<Self, Error> {
@@ -103,7 +103,7 @@ impl GlobalScope {
             Some(_) => error,
             None => error.in_file(&file.name),
         })?;
-        let mut values = BTreeMap::new();
+        let mut values = SortedMap::new();
         for (prefix, platform) in [("TARGET", target), ("BUILD", build)] {
             values.insert(format!("{prefix}PLATFORM"), platform.to_string());
             values.insert(format!("{prefix}OS"), platform.os.clone());
@@ -405,7 +405,7 @@ mod tests {
         let growing = |line: &str| {
             let file = parse("Dockerfile", format!("FROM a\n{}", line.repeat(40)).as_bytes()).unwrap();
             let local = Platform::host();
-            let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
+            let global = GlobalScope::new(&file, &SortedMap::new(), &local, &local).unwrap();
             let mut stage = StageScope::on_image(&["A=0123456789".to_owned()]);
             let set = |instruction: &super::super::Instruction| match &instruction.kind {
                 Kind::Arg(args) => args.iter().try_for_each(|arg| stage.declare(arg, &global)),
@@ -422,7 +422,7 @@ mod tests {
     fn a_mistake_in_a_default_has_its_place() {
         let file = parse("Dockerfile", b"ARG A=${B:?no-B}\nFROM a").unwrap();
         let local = Platform::host();
-        let error = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap_err();
+        let error = GlobalScope::new(&file, &SortedMap::new(), &local, &local).unwrap_err();
         assert_eq!(error.to_string(), "Dockerfile:1:7: B: no-B");
     }
 }

@@ -1,10 +1,9 @@
 //! Writes a cache: selects the steps, then writes their layers, and then the document.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use hoist_toolbox::Gather;
+use hoist_toolbox::{SortedMap, SortedSet};
 
 use crate::cache::Link;
 use crate::portable::{Document, Layer, LayerNotes, MEDIA_TYPE, Step, Steps, Target};
@@ -26,10 +25,10 @@ enum Source {
 /// The steps to write, with their layers in the order of the manifest.
 #[derive(Default)]
 struct Plan {
-    steps: BTreeMap<String, Step>,
-    aliases: BTreeMap<String, String>,
+    steps: SortedMap<String, Step>,
+    aliases: SortedMap<String, String>,
     layers: Vec<Source>,
-    numbers: BTreeMap<Source, usize>,
+    numbers: SortedMap<Source, usize>,
 }
 
 impl Plan {
@@ -84,7 +83,7 @@ pub(super) fn inline<W: Worker>(solve: &Solve<W>, tree: &Tree, base: usize) -> R
         step.took = 0;
         step
     };
-    let steps: BTreeMap<String, Step> = plan.steps.into_iter().map(|(key, step)| (key, shift(step))).into_map();
+    let steps: SortedMap<String, Step> = plan.steps.into_iter().map(|(key, step)| (key, shift(step))).collect();
     let mut aliases = solve.aliases();
     aliases.retain(|_, key| steps.contains_key(key));
     Ok(Steps { steps, aliases, ..Steps::new() })
@@ -149,9 +148,9 @@ pub(super) async fn write<W: Worker>(
 }
 
 /// Returns the next layer below each layer, as far as the steps show it.
-fn parents(steps: &BTreeMap<String, Step>) -> BTreeMap<usize, usize> {
-    let mut found = BTreeMap::new();
-    let mut seen = BTreeSet::new();
+fn parents(steps: &SortedMap<String, Step>) -> SortedMap<usize, usize> {
+    let mut found = SortedMap::new();
+    let mut seen = SortedSet::new();
     for step in steps.values() {
         let Some(number) = step.layer.filter(|number| seen.insert(*number)) else { continue };
         let mut below = step.below.as_ref();

@@ -1,9 +1,9 @@
 //! Creates the configuration of the image that a tree becomes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use hoist_oci::{History, ImageConfig};
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 
 use super::{Export, cache};
 use crate::solve::{Solve, Tree};
@@ -36,7 +36,7 @@ impl<W: Worker> Export<'_, W> {
             config.history.push(History { created: created.clone(), empty_layer, ..line.clone() });
         }
         config.created = created;
-        let known: BTreeMap<&str, ()> =
+        let known: SortedMap<&str, ()> =
             ["id", "parent", "container", "container_config", "docker_version", portable::INLINE]
                 .map(|key| (key, ()))
                 .into();

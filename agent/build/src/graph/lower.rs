@@ -1,11 +1,12 @@
 //! Converts stages to steps: the target and the stages that it needs, each after those that it needs itself.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hoist_oci::{ImageConfig, Platform};
+use hoist_toolbox::SortedMap;
 
 use super::stage::{Lowering, scratch};
 use super::{Graph, Node, NodeId, Op, Origin, Stage};
@@ -31,7 +32,7 @@ pub(crate) struct Lower<'a> {
     pub nodes: Vec<Node>,
     pub warnings: Vec<(String, Span)>,
     /// The stages that are complete.
-    pub(super) done: BTreeMap<usize, Done>,
+    pub(super) done: SortedMap<usize, Done>,
     /// For each stage, how many of the remaining ones are based on it.
     begins: Vec<usize>,
     /// Stages that wait for one that a trigger of their base image names.
@@ -81,7 +82,7 @@ pub(crate) async fn lower(
         platform,
         nodes: Vec::new(),
         warnings: Vec::new(),
-        done: BTreeMap::new(),
+        done: SortedMap::new(),
         begins: vec![0; plan.stages.len()],
         open: Vec::new(),
         expanded: AtomicUsize::new(0),

@@ -1,9 +1,7 @@
 //! The format of exported caches. The outer part is BuildKit's cache configuration, so that tools that list such caches
 //! show the layers; the steps themselves are in Hoist's own part.
 
-use std::collections::BTreeMap;
-
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 use serde::{Deserialize, Serialize};
 
 use crate::{CacheDocument, LayerBlob};
@@ -48,9 +46,9 @@ pub(crate) struct LayerNotes {
 #[serde(default)]
 pub(crate) struct Steps {
     pub version: u32,
-    pub steps: BTreeMap<String, Step>,
+    pub steps: SortedMap<String, Step>,
     /// Maps definition keys to content keys.
-    pub aliases: BTreeMap<String, String>,
+    pub aliases: SortedMap<String, String>,
 }
 
 /// A step.

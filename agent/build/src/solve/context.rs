@@ -1,7 +1,8 @@
 //! The contexts of one build.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
+
+use hoist_toolbox::SortedMap;
 
 use crate::dockerfile::IgnoreFile;
 use crate::tree::Root;
@@ -30,12 +31,12 @@ impl Source {
 
 pub(super) struct Contexts {
     main: Option<Source>,
-    named: BTreeMap<String, Source>,
+    named: SortedMap<String, Source>,
 }
 
 impl Contexts {
     pub(super) fn new(request: &BuildRequest) -> Result<Self, BuildError> {
-        let mut named = BTreeMap::new();
+        let mut named = SortedMap::new();
         for (name, context) in &request.contexts {
             if let NamedContext::Directory(context) = context {
                 named.insert(name.clone(), Source::new(context)?);

@@ -18,12 +18,12 @@ mod repositories;
 mod run;
 mod shared;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{SortedMap, task::Tracked};
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -89,7 +89,7 @@ pub(crate) struct Solve<W: Worker> {
     trees: Vec<OnceCell<Arc<Tree>>>,
     selected: Vec<OnceCell<Arc<copy::Chosen>>>,
     /// The keys by content, indexed by the keys by definition, as far as this build has needed them.
-    aliases: Mutex<BTreeMap<String, String>>,
+    aliases: Mutex<SortedMap<String, String>>,
     told: Mutex<HashMap<NodeId, ()>>,
     failure: Mutex<Option<BuildError>>,
     pub tasks: TaskTracker,
@@ -270,7 +270,7 @@ impl<W: Worker> Solve<W> {
     }
 
     /// Returns the keys by content, indexed by the keys by definition.
-    pub(crate) fn aliases(&self) -> BTreeMap<String, String> {
+    pub(crate) fn aliases(&self) -> SortedMap<String, String> {
         self.aliases.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

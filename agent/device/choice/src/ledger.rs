@@ -1,8 +1,7 @@
 //! Records who holds which device. This is only kept in memory, as each container's state and each task contains its
 //! own part of it.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 /// The key of a device in the ledger: its kind and its name.
@@ -21,7 +20,7 @@ pub struct Hold {
 /// All current holds.
 #[derive(Debug, Clone, Default)]
 pub struct Ledger {
-    holds: BTreeMap<Key, Vec<Hold>>,
+    holds: SortedMap<Key, Vec<Hold>>,
 }
 
 impl Ledger {

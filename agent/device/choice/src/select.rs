@@ -3,6 +3,7 @@
 use hoist_proto::spec::{
     AssignedDevice, DeviceKind as Kind, DeviceRequest, DeviceSource as Source, NodeDevice as Device,
 };
+use hoist_toolbox::SortedSet;
 
 use crate::name::plain_address;
 use crate::request::{Needs, Request, Share, Which, is_model, version};
@@ -112,7 +113,7 @@ pub fn stand_ins<'a>(machines: impl Iterator<Item = &'a [Kind]> + Clone) -> Stan
 fn parts_stand_in<'a>(machines: impl Iterator<Item = &'a [Kind]> + Clone) -> bool {
     let is_part = |device: &Device| !device.facts.parent.is_empty();
     let divided = machines.clone().flatten().filter(|kind| kind.devices.iter().any(is_part));
-    let divided: std::collections::BTreeSet<&str> = divided.map(|kind| kind.name.as_str()).collect();
+    let divided: SortedSet<&str> = divided.map(|kind| kind.name.as_str()).collect();
     divided.is_empty()
         || !machines.flatten().any(|kind| divided.contains(&*kind.name) && !kind.devices.iter().all(is_part))
 }

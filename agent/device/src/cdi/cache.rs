@@ -1,11 +1,9 @@
 //! The CDI specifications of a machine: all files in some directories, which are read again when one of them changes.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 
 use super::{Device, Edits, QualifiedName, Spec, read};
 use crate::{DeviceError, Result};
@@ -104,14 +102,14 @@ impl Cache {
     }
 
     /// Returns each device once, sorted by name, without those in conflict.
-    pub fn devices(&self) -> BTreeMap<QualifiedName, Found<'_>> {
+    pub fn devices(&self) -> SortedMap<QualifiedName, Found<'_>> {
         let names = self.specs.iter().flat_map(|file| {
             file.spec
                 .devices
                 .iter()
                 .map(|device| QualifiedName { kind: file.spec.kind.clone(), name: device.name.clone() })
         });
-        names.filter_map(|name| self.find(&name).ok().map(|found| (name.clone(), found))).into_map()
+        names.filter_map(|name| self.find(&name).ok().map(|found| (name.clone(), found))).collect()
     }
 
     /// Returns the device with this name.

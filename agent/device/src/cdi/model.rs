@@ -1,7 +1,6 @@
 //! The contents of a specification's file. Unknown keys are errors.
 
-use std::collections::BTreeMap;
-
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 /// A specification, which is one file.
@@ -11,8 +10,8 @@ pub struct Spec {
     pub cdi_version: String,
     /// `vendor.com/class`
     pub kind: String,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub annotations: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub annotations: SortedMap<String, String>,
     pub devices: Vec<Device>,
     /// Applied once to a container that gets any of the devices.
     #[serde(default, skip_serializing_if = "Edits::is_empty")]
@@ -24,8 +23,8 @@ pub struct Spec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Device {
     pub name: String,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub annotations: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub annotations: SortedMap<String, String>,
     pub container_edits: Edits,
 }
 

@@ -1,8 +1,6 @@
 //! Combines the devices from all sources into one list of kinds.
 
-use std::collections::BTreeMap;
-
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 
 use super::declared::class;
 use super::{Declared, Device, Group, Inventory, Kind, Source};
@@ -17,11 +15,11 @@ const SIDE_BY_SIDE: [&str; 3] = [nvidia::KIND, "amd.com/gpu", "intel.com/gpu"];
 /// `side_by_side` determines whether containers share GPUs.
 pub(crate) fn assemble(
     cache: &Cache,
-    declared: &BTreeMap<String, Declared>,
+    declared: &SortedMap<String, Declared>,
     fixed: &[Kind],
     found: Vec<Kind>,
-    aside: &BTreeMap<(String, String), String>,
-    faults: &BTreeMap<(String, String), Fault>,
+    aside: &SortedMap<(String, String), String>,
+    faults: &SortedMap<(String, String), Fault>,
     side_by_side: bool,
 ) -> Inventory {
     let mut inventory = Inventory { kinds: found, warnings: cache.errors().iter().map(ToString::to_string).collect() };

@@ -1,9 +1,8 @@
 //! Finds AMD and Intel GPUs in sysfs.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 
 use super::{Device, Kind, Source};
 use crate::cdi::{DeviceNode, Edits};
@@ -28,7 +27,7 @@ pub(crate) fn discover(sys: &Path, dev: &Path) -> Vec<Kind> {
         })
         .collect();
     cards.order();
-    let mut found: BTreeMap<&str, Vec<Device>> = BTreeMap::new();
+    let mut found: SortedMap<&str, Vec<Device>> = SortedMap::new();
     for (card, path) in &cards {
         let hardware = path.join("device");
         let part_of = part_of(sys, &hardware, &cards);

@@ -4,11 +4,9 @@ mod assemble;
 mod declared;
 mod drm;
 
-use std::collections::BTreeMap;
-
 pub use hoist_proto::spec::{DeviceFacts as Facts, DeviceSource as Source};
 use hoist_proto::spec::{DeviceKind, NodeDevice};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 use serde::Serialize;
 
 pub(crate) use assemble::assemble;
@@ -32,7 +30,7 @@ pub struct Kind {
     pub devices: Vec<Device>,
     /// Names that stand for several devices, such as `all`.
     #[serde(skip)]
-    pub groups: BTreeMap<String, Group>,
+    pub groups: SortedMap<String, Group>,
     /// Whether the devices are available to everyone at any time, and are not counted.
     pub open: bool,
     /// Whether containers that request no share use the devices together ([`DeviceKind::common`]).
@@ -52,7 +50,7 @@ impl Kind {
             name: self.name.clone(),
             source: self.source,
             capabilities: self.capabilities.clone(),
-            groups: self.groups.keys().cloned().into_set(),
+            groups: self.groups.keys().cloned().collect(),
             open: self.open,
             common: self.side_by_side,
             devices: self.devices.iter().map(Device::plain).collect(),
@@ -88,7 +86,7 @@ pub struct Device {
     pub faulty: bool,
     /// The annotations from its CDI specification.
     #[serde(skip)]
-    pub annotations: BTreeMap<String, String>,
+    pub annotations: SortedMap<String, String>,
     #[serde(skip)]
     pub edits: Edits,
     /// Whether node paths can contain `{index}`, which is replaced by the device's index in the container.
@@ -119,7 +117,7 @@ impl Device {
             shares: 1,
             set_aside: None,
             faulty: false,
-            annotations: BTreeMap::new(),
+            annotations: SortedMap::new(),
             edits: Edits::default(),
             renumbered: false,
         }

@@ -1,10 +1,10 @@
 //! Adds up how much holders use their devices.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hoist_choice::{Key, Ledger};
 use hoist_proto::spec::{DeviceFigures, DeviceUse};
+use hoist_toolbox::SortedMap;
 
 /// If two measurements are further apart than this, the time between them is not counted.
 const LONGEST: Duration = Duration::from_secs(60);
@@ -12,7 +12,7 @@ const LONGEST: Duration = Duration::from_secs(60);
 /// The usage of each holder.
 #[derive(Debug, Default)]
 pub(crate) struct Uses {
-    of: BTreeMap<String, DeviceUse>,
+    of: SortedMap<String, DeviceUse>,
 }
 
 impl Uses {

@@ -4,11 +4,9 @@
 //! library is mounted under its own name and under the name of every link to it, so that no links have to be created
 //! and no programs have to be run in the container.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap, SortedSet};
 
 use super::library::WSL_NODE;
 use crate::cdi::{Edits, Mount};
@@ -110,7 +108,7 @@ impl Places {
         let cache = std::fs::read("/etc/ld.so.cache").ok().and_then(|file| LoaderCache::parse(&file));
         let known = cache.iter().flat_map(LoaderCache::paths).map(Path::new);
         let known = known.filter(|path| path.file_name().is_some_and(|name| is_ours(&name.to_string_lossy())));
-        let known: BTreeSet<PathBuf> = known.filter_map(|path| Some(path.parent()?.to_owned())).into_set();
+        let known: SortedSet<PathBuf> = known.filter_map(|path| Some(path.parent()?.to_owned())).collect();
         let beside = |name: &str| near.as_ref().and_then(|dir| Some(dir.parent()?.join(name))).into_iter();
         let share = beside("share").map(|dir| (dir, "/usr/share"));
         Self {
@@ -246,13 +244,13 @@ struct Library {
 
 /// Finds the libraries of one version, by whether they are 32-bit and by all their names, including those of links. If
 /// several directories contain a name, the first one is used.
-fn libraries(version: &str, dirs: &[PathBuf]) -> BTreeMap<(bool, String), Library> {
+fn libraries(version: &str, dirs: &[PathBuf]) -> SortedMap<(bool, String), Library> {
     let ending = format!(".so.{version}");
     let stem = |name: &str| name.split(".so").next().unwrap_or_default().to_owned();
     let all: Vec<(&PathBuf, Vec<String>)> = dirs.iter().map(|dir| (dir, names(dir))).collect();
     let own = all.iter().flat_map(|(_, names)| names).filter(|name| name.ends_with(&ending)).map(|name| stem(name));
-    let stems: BTreeSet<String> = own.chain(OTHER_VERSIONS.map(str::to_owned)).into_set();
-    let mut found = BTreeMap::new();
+    let stems: SortedSet<String> = own.chain(OTHER_VERSIONS.map(str::to_owned)).collect();
+    let mut found = SortedMap::new();
     for (dir, names) in all {
         let ours = names.into_iter().filter(|name| name.contains(".so") && stems.contains(&stem(name)));
         // GBM looks up NVIDIA's memory allocator under this name.

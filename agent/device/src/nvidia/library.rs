@@ -1,12 +1,11 @@
 //! Calls the driver's own library (NVML), if it is installed. Each call can take long or never return, so only the
 //! thread in `watch.rs` makes them.
 
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::DeviceFigures;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 use nvml_wrapper::bitmasks::event::EventTypes;
 use nvml_wrapper::enum_wrappers::device::TopologyLevel;
 use nvml_wrapper::enums::event::XidError;
@@ -82,7 +81,7 @@ pub(crate) trait Session {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Measure {
     /// Of the GPU, or of each of its parts, by name.
-    pub figures: BTreeMap<String, DeviceFigures>,
+    pub figures: SortedMap<String, DeviceFigures>,
     /// Whether rows of its memory are broken and could not be remapped.
     pub broken_rows: bool,
     /// Whether rows will be remapped at the next reset; until then, the GPU continues to work.
@@ -100,7 +99,7 @@ pub(crate) struct Library;
 impl Driver for Library {
     fn open(&self, work: &mut dyn FnMut(&mut dyn Session)) -> Result<(), Failure> {
         let nvml = Nvml::builder().lib_path(OsStr::new("libnvidia-ml.so.1")).init()?;
-        work(&mut Open { nvml: &nvml, gpus: BTreeMap::new(), events: None, heard: Vec::new() });
+        work(&mut Open { nvml: &nvml, gpus: SortedMap::new(), events: None, heard: Vec::new() });
         Ok(())
     }
 }
@@ -108,7 +107,7 @@ impl Driver for Library {
 struct Open<'a> {
     nvml: &'a Nvml,
     /// Handles are kept because the library cannot find any GPU by its UUID while one of them is lost.
-    gpus: BTreeMap<u32, Handles<'a>>,
+    gpus: SortedMap<u32, Handles<'a>>,
     events: Option<EventSet<'a>>,
     /// The GPUs that existed when `events` was created.
     heard: Vec<u32>,
@@ -131,8 +130,9 @@ impl Session for Open<'_> {
     }
 
     fn describe(&mut self, index: u32, version: &str) -> Result<Vec<Device>, Failure> {
-        if let std::collections::btree_map::Entry::Vacant(place) = self.gpus.entry(index) {
-            place.insert(Handles { whole: self.nvml.device_by_index(index)?, name: String::new(), parts: Vec::new() });
+        if !self.gpus.contains_key(&index) {
+            let whole = self.nvml.device_by_index(index)?;
+            self.gpus.insert(index, Handles { whole, name: String::new(), parts: Vec::new() });
         }
         let Some(known) = self.gpus.get_mut(&index) else { return Err(Failure::Lost) };
         let device = whole(&known.whole, index, version)?;
@@ -175,7 +175,7 @@ impl Session for Open<'_> {
         let own = Some((&known.name, &known.whole)).filter(|(name, _)| !name.is_empty());
         let devices = own.into_iter().chain(known.parts.iter().map(|(name, gpu)| (name, gpu)));
         Ok(Measure {
-            figures: devices.map(|(name, gpu)| (name.clone(), figures(gpu))).into_map(),
+            figures: devices.map(|(name, gpu)| (name.clone(), figures(gpu))).collect(),
             broken_rows,
             waiting_rows,
             recovery: recovery(&known.whole),
@@ -222,7 +222,7 @@ fn is_same(one: &Gpu<'_>, other: &Gpu<'_>) -> bool {
 
 /// Subscribes to the errors of all GPUs that support this. If a GPU refuses, the set of events is lost, so a new one is
 /// created without that GPU.
-fn listen<'a>(nvml: &'a Nvml, gpus: &BTreeMap<u32, Handles<'a>>) -> Option<EventSet<'a>> {
+fn listen<'a>(nvml: &'a Nvml, gpus: &SortedMap<u32, Handles<'a>>) -> Option<EventSet<'a>> {
     let tells =
         |gpu: &Gpu<'_>| gpu.supported_event_types().is_ok_and(|types| types.contains(EventTypes::CRITICAL_XID_ERROR));
     let mut telling: Vec<&Gpu<'a>> = gpus.values().map(|known| &known.whole).filter(|gpu| tells(gpu)).collect();

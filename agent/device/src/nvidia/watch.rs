@@ -4,14 +4,12 @@
 //! The driver is only open while a GPU is in use or its state is requested. While a GPU is open, it cannot be reset,
 //! its module cannot be replaced, and a laptop's GPU cannot sleep.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hoist_proto::spec::DeviceFigures;
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap, SortedSet};
 
 use super::library::{Driver, Failure, Measure, Session};
 use super::xid::Xids;
@@ -59,10 +57,10 @@ struct Trouble {
 struct State {
     answer: Answer,
     /// Indexed by the names of whole GPUs.
-    troubles: BTreeMap<String, Trouble>,
-    measures: BTreeMap<u32, Measure>,
+    troubles: SortedMap<String, Trouble>,
+    measures: SortedMap<u32, Measure>,
     /// GPUs that were connected to the NVLink switches at some time. What happens later is for their programs to handle.
-    in_fabric: BTreeSet<u32>,
+    in_fabric: SortedSet<u32>,
     xids: Xids,
     listed: Option<Instant>,
     measured: Option<Instant>,
@@ -70,7 +68,7 @@ struct State {
     current: Option<u64>,
     threads: u64,
     /// The GPU for which each thread waits, and since when. Without an index, the thread waits for the driver itself.
-    waiting: BTreeMap<u64, (Option<u32>, Instant)>,
+    waiting: SortedMap<u64, (Option<u32>, Instant)>,
     /// Whether an update of the list is requested.
     list: bool,
     /// Whether a lost GPU answers again, which requires an update of the list.
@@ -262,8 +260,8 @@ impl State {
     }
 
     /// Replaces the list of devices. Missing GPUs stay in it, so that their holders learn about the fault.
-    fn take(&mut self, mut found: Vec<Device>, failed: &BTreeMap<u32, String>) {
-        let mut troubles = BTreeMap::new();
+    fn take(&mut self, mut found: Vec<Device>, failed: &SortedMap<u32, String>) {
+        let mut troubles = SortedMap::new();
         for before in std::mem::take(&mut self.answer.devices) {
             // Parts are also created and removed while their GPU works normally.
             if found.iter().any(|device| owner(device) == owner(&before)) && !troubles.contains_key(owner(&before)) {
@@ -389,7 +387,7 @@ impl Shared {
                 return false;
             }
         };
-        let (mut found, mut failed) = (Vec::new(), BTreeMap::new());
+        let (mut found, mut failed) = (Vec::new(), SortedMap::new());
         for index in 0..count {
             if self.is_waited_for(number, index) {
                 failed.insert(index, format!("it has not answered its driver for {} seconds", self.silent.as_secs()));
@@ -401,8 +399,8 @@ impl Shared {
                 Some(Err(failure)) => drop(failed.insert(index, failure.to_string())),
             }
         }
-        let links: BTreeMap<String, _> =
-            self.state().answer.devices.iter().map(|one| (one.name.clone(), one.facts.links.clone())).into_map();
+        let links: SortedMap<String, _> =
+            self.state().answer.devices.iter().map(|one| (one.name.clone(), one.facts.links.clone())).collect();
         if found.iter().all(|device| links.contains_key(&device.name)) {
             found.iter_mut().for_each(|device| device.facts.links.clone_from(&links[&device.name]));
         } else if self.ask(number, None, || session.link(&mut found)).is_none() {
@@ -420,8 +418,7 @@ impl Shared {
 
     /// Measures all GPUs, and collects the errors that have occurred.
     fn measure(&self, number: u64, session: &mut dyn Session) -> bool {
-        let indexes: std::collections::BTreeSet<u32> =
-            self.state().answer.devices.iter().map(|device| device.index).into_set();
+        let indexes: SortedSet<u32> = self.state().answer.devices.iter().map(|device| device.index).collect();
         for index in indexes {
             if self.is_waited_for(number, index) {
                 continue;

@@ -1,7 +1,8 @@
 //! Errors that the driver reports by a number, the XID, and what they mean for a GPU.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+
+use hoist_toolbox::SortedMap;
 
 /// Serious errors of the hardware or the driver, from NVIDIA's catalogue. All others are caused by programs, or were
 /// already handled by the driver.
@@ -80,7 +81,7 @@ impl Recovery {
 /// The serious errors of all GPUs, by their UUIDs.
 #[derive(Debug, Default)]
 pub(crate) struct Xids {
-    grave: BTreeMap<String, Error>,
+    grave: SortedMap<String, Error>,
 }
 
 #[derive(Debug)]

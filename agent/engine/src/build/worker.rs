@@ -1,6 +1,5 @@
 //! Connects the builder to the engine's images and layers.
 
-use std::collections::BTreeMap;
 use std::io::{BufReader, Read, Seek};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -14,7 +13,7 @@ use hoist_image::{
     BuildLayer, Compression, Digest, Error, Images, LayerForm, Phase, Platform, PullEvent, PullOptions, PullPolicy,
     PushOptions, Reference, RemoveOptions, SaveFormat,
 };
-use hoist_toolbox::blocking;
+use hoist_toolbox::{SortedMap, blocking};
 use tokio_util::sync::CancellationToken;
 
 use super::{caches, devices};
@@ -179,7 +178,7 @@ impl Worker for BuildWorker {
             diff_id: archive.diff_id,
             archive: archive.size,
             files: archive.files,
-            blobs: BTreeMap::new(),
+            blobs: SortedMap::new(),
         })
     }
 

@@ -1,10 +1,11 @@
 //! All containers, by id and by name.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::ops::Bound;
 use std::sync::{Arc, RwLock};
 
 use hoist_proto::id::ContainerId;
+use hoist_toolbox::SortedMap;
 
 use super::handle::Handle;
 use crate::record::links;
@@ -19,7 +20,7 @@ pub(crate) struct Registry {
 
 #[derive(Default)]
 struct Maps {
-    by_id: BTreeMap<ContainerId, Arc<Handle>>,
+    by_id: SortedMap<ContainerId, Arc<Handle>>,
     by_name: HashMap<String, ContainerId>,
 }
 

@@ -1,11 +1,11 @@
 //! Creates containers: their names, snapshots, volumes and records.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, FileContent, NamespaceMode, NetworkMode, RestartPolicy, SeccompChoice};
 use hoist_proto::unit::parse_bytes;
+use hoist_toolbox::SortedMap;
 
 use super::{labels, mounts};
 use crate::container::{Handle, write_json};
@@ -204,7 +204,7 @@ impl Inner {
 }
 
 /// Parses the only supported storage option: the maximum size of a container's own files, in bytes.
-fn storage_size(options: &BTreeMap<String, String>) -> Result<Option<u64>> {
+fn storage_size(options: &SortedMap<String, String>) -> Result<Option<u64>> {
     let refuse = |why: String| Err(EngineError::InvalidParameter(why));
     let mut size = None;
     for (option, value) in options {

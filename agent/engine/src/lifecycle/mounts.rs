@@ -1,11 +1,10 @@
 //! A container's mounts: planned once at its creation, prepared at each start.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind, VolumeSpec};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 
 use super::run_as::{self, Opened};
 use crate::events::{Actor, Told};
@@ -154,14 +153,14 @@ fn actor(name: &str, more: &[(&str, &str)]) -> Actor {
     let attributes = std::iter::once(&("driver", "local")).chain(more);
     Actor {
         id: name.to_owned(),
-        attributes: attributes.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).into_map(),
+        attributes: attributes.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
     }
 }
 
 /// Unmounts the file systems of volumes once the container has stopped. Returns the events to publish.
 pub(super) fn unmount(engine: &Inner, record: &Record) -> Vec<Told> {
     let mut told = Vec::new();
-    let mut held = BTreeSet::new();
+    let mut held = SortedSet::new();
     for planned in record.mounts.iter().filter(|planned| planned.mount.kind == MountKind::Volume) {
         let name = planned.mount.source.as_deref().unwrap_or_default();
         match engine.options.volumes.unmount(name, record.id.as_str()) {

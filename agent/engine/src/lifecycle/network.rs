@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use hoist_network::{AttachRequest, ConnectRequest, DnsConfig, Network};
 use hoist_proto::spec::{ContainerSpec, NetworkAttachment, NetworkMode, PortSpec, Protocol};
-use hoist_toolbox::Gather;
 
 use crate::container::Handle;
 use crate::events::Actor;
@@ -60,7 +59,7 @@ pub(super) fn connect_request(record: &Record, wish: &NetworkAttachment) -> Resu
         link_local: wish.link_local.clone(),
         mac: mac.map_err(hoist_network::Error::from)?,
         aliases,
-        links: all.map(pair).into_map(),
+        links: all.map(pair).collect(),
         names: vec![record.name.clone()],
         driver_opts: wish.driver_options.clone(),
         gw_priority: wish.gateway_priority.into(),

@@ -1,11 +1,9 @@
 //! Reads a container's resource usage from its cgroup and its network namespace.
 
-use std::collections::BTreeMap;
-
 use fs_err as fs;
 use hoist_proto::clock::Timestamp;
 use hoist_runtime::cgroup::Cgroup;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use crate::Result;
 use crate::model::{NetworkStats, Stats};
@@ -17,7 +15,7 @@ pub(crate) fn stats(cgroup: &Cgroup, pid: i32, own_network: bool, now: Timestamp
         // The process may have ended in the meantime.
         interfaces(&fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default())
     } else {
-        BTreeMap::new()
+        SortedMap::new()
     };
     Ok(Stats {
         read: now,
@@ -43,7 +41,7 @@ fn machine_memory(meminfo: &str) -> u64 {
     line.split_whitespace().next().and_then(|word| word.parse::<u64>().ok()).unwrap_or(0) * 1024
 }
 
-fn interfaces(dev: &str) -> BTreeMap<String, NetworkStats> {
+fn interfaces(dev: &str) -> SortedMap<String, NetworkStats> {
     dev.lines()
         .filter_map(|line| {
             let (name, numbers) = line.split_once(':')?;
@@ -66,7 +64,7 @@ fn interfaces(dev: &str) -> BTreeMap<String, NetworkStats> {
                 },
             ))
         })
-        .into_map()
+        .collect()
 }
 
 #[cfg(test)]

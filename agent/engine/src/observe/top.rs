@@ -1,11 +1,10 @@
 //! Lists the processes of a container with the columns of `ps`, read from `/proc` without running `ps`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fs_err as fs;
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use crate::model::Top;
 use crate::{EngineError, Result};
@@ -38,7 +37,7 @@ struct Process {
 
 /// Data that the columns need in addition to the process.
 struct Machine {
-    users: BTreeMap<u32, String>,
+    users: SortedMap<u32, String>,
     booted: i64,
     memory: u64,
     now: Timestamp,
@@ -276,7 +275,7 @@ fn clock(seconds: u64, hours_always: bool) -> String {
     }
 }
 
-fn users(passwd: &str) -> BTreeMap<u32, String> {
+fn users(passwd: &str) -> SortedMap<u32, String> {
     passwd
         .lines()
         .rev()
@@ -285,7 +284,7 @@ fn users(passwd: &str) -> BTreeMap<u32, String> {
             let name = fields.next()?;
             Some((fields.nth(1)?.parse().ok()?, name.to_owned()))
         })
-        .into_map()
+        .collect()
 }
 
 fn booted(stat: &str) -> i64 {

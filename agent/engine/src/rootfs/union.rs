@@ -1,11 +1,12 @@
 //! Combines overlay layers to one tree, and finds files in the same way as the kernel's overlayfs.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Component, Path, PathBuf};
 
+use hoist_toolbox::SortedSet;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 /// The layers' directories, the topmost first.
@@ -82,7 +83,7 @@ impl Union {
     /// Returns the names in the directory at `path`; none if there is no such directory.
     pub(crate) fn names(&self, path: &str) -> Vec<String> {
         let Some((dir, Entry::Directory)) = self.resolve(Path::new(path)) else { return Vec::new() };
-        let mut names = BTreeSet::new();
+        let mut names = SortedSet::new();
         for layer in &self.layers {
             let there = std::fs::read_dir(layer.join(&dir)).into_iter().flatten().flatten();
             names.extend(there.map(|entry| entry.file_name()));

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use hoist_device::cdi::{self, Edits};
 use hoist_proto::spec::{NamespaceMode, SeccompChoice};
 use hoist_runtime::seccomp::{docker_default, from_docker, native_arch};
+use hoist_toolbox::SortedMap;
 use oci_spec::runtime::{Capability, Linux, LinuxNamespace, LinuxNamespaceType, LinuxSeccomp, Root, Spec};
 
 pub(crate) use devices::{Device, all_host_devices, find_devices};
@@ -181,7 +182,7 @@ fn namespaces(input: &Input<'_>) -> Vec<LinuxNamespace> {
 }
 
 /// Accepts only settings of the container's own namespaces; others would change the host.
-fn check_sysctls(sysctls: &std::collections::BTreeMap<String, String>, namespaces: &NamespacePaths) -> Result<()> {
+fn check_sysctls(sysctls: &SortedMap<String, String>, namespaces: &NamespacePaths) -> Result<()> {
     const IPC: [&str; 10] = [
         "kernel.msgmax",
         "kernel.msgmnb",

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use hoist_oci::{Algorithm, Descriptor, Digest, Hasher, ImageConfig, ImageId, Manifest, media_type};
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 
 use super::export::archive_error;
 use super::layers::Wanted;
@@ -91,7 +91,7 @@ pub struct BuildOptions {
     /// Whether to use OCI's media types instead of Docker's.
     pub oci: bool,
     /// Annotations of the manifest.
-    pub annotations: std::collections::BTreeMap<String, String>,
+    pub annotations: SortedMap<String, String>,
 }
 
 /// A lock that prevents an image's layers from being removed while it exists.

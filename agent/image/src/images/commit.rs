@@ -1,6 +1,5 @@
 //! Creates images: from a container, from an archive of a file tree, and the built-in one.
 
-use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -9,6 +8,7 @@ use fs_err as fs;
 use hoist_oci::{
     ContainerConfig, Descriptor, Digest, History, ImageConfig, ImageId, Manifest, Platform, RootFs, media_type,
 };
+use hoist_toolbox::SortedMap;
 use jiff::Timestamp;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
@@ -185,7 +185,7 @@ impl Images {
             media_type: Some(media_type::DOCKER_MANIFEST.into()),
             config: Descriptor::new(media_type::DOCKER_CONFIG, id.clone(), config_bytes.len() as u64),
             layers: layers.iter().map(|l| l.blob.clone()).collect(),
-            annotations: BTreeMap::new(),
+            annotations: SortedMap::new(),
         };
         let wanted: Vec<Wanted> =
             layers.iter().map(|l| Wanted { blob: l.blob.clone(), diff_id: l.diff_id.clone() }).collect();

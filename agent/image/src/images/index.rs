@@ -4,9 +4,8 @@
 //! is stored under the name, with everything that a push must send. Its layers are compressed when it is created, so
 //! that its digest is final.
 
-use std::collections::BTreeMap;
-
 use hoist_oci::{Attestation, Descriptor, Digest, ImageId, Index, LayerForm, Platform, media_type};
+use hoist_toolbox::SortedMap;
 use serde_json::{Value, json};
 use tokio::io::AsyncWrite;
 
@@ -41,7 +40,7 @@ pub struct IndexForm {
     /// The compression of its images' layers.
     pub layers: LayerForm,
     /// Annotations of the index itself.
-    pub annotations: BTreeMap<String, String>,
+    pub annotations: SortedMap<String, String>,
 }
 
 /// An index of which all blobs exist here.
@@ -300,7 +299,7 @@ fn attest(
         media_type: Some(media_type::OCI_MANIFEST.into()),
         config: descriptor,
         layers,
-        annotations: BTreeMap::new(),
+        annotations: SortedMap::new(),
     })?;
     let mut entry = Descriptor::new(media_type::OCI_MANIFEST, Digest::of(&bytes), bytes.len() as u64);
     extra.push((entry.clone(), bytes));

@@ -3,12 +3,12 @@
 //! The archive is read once, as a stream: every file in it is stored under its digest. The names in the archive are
 //! only keys for finding the files again, so none of them can lead to another path.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::io::{BufReader, Read, Write};
 use std::sync::Arc;
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageConfig, Index, Manifest, Platform, media_type};
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 use serde::Deserialize;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
@@ -165,7 +165,7 @@ impl Images {
                 media_type: Some(media_type::DOCKER_MANIFEST.into()),
                 config: Descriptor::new(media_type::DOCKER_CONFIG, stored.digest.clone(), stored.size),
                 layers,
-                annotations: BTreeMap::new(),
+                annotations: SortedMap::new(),
             };
             let wanted = wanted_layers(&manifest, &config, &image.config)?;
             let manifest = self.original(contents, &manifest).unwrap_or(manifest);

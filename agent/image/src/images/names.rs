@@ -1,9 +1,7 @@
 //! Adds and removes the names of images: tag, remove, prune.
 
-use std::collections::BTreeSet;
-
 use hoist_oci::ImageId;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 
 use super::builtin::is_builtin;
 use super::lookup::{Found, familiar, find, has_label};
@@ -164,8 +162,7 @@ fn remove(state: &mut State, text: &str, options: &RemoveOptions) -> Result<Vec<
             }
         }
         Found::Id(_) => {
-            let repositories: std::collections::BTreeSet<&str> =
-                record.names.iter().map(|n| repository_of(n)).into_set();
+            let repositories: SortedSet<&str> = record.names.iter().map(|n| repository_of(n)).collect();
             if repositories.len() > 1 && !options.force {
                 return Err(Error::InUse(format!(
                     "unable to delete {} (must be forced) - image is referenced in multiple repositories",
@@ -253,9 +250,9 @@ fn remove_platforms(
 }
 
 /// Returns the images that belong to the indexes with these names.
-fn family<'n>(state: &State, names: impl IntoIterator<Item = &'n String>) -> BTreeSet<ImageId> {
+fn family<'n>(state: &State, names: impl IntoIterator<Item = &'n String>) -> SortedSet<ImageId> {
     let indexes = names.into_iter().filter_map(|name| state.index(name));
-    indexes.flat_map(|index| &index.members).map(|member| member.id.clone()).into_set()
+    indexes.flat_map(|index| &index.members).map(|member| member.id.clone()).collect()
 }
 
 /// Removes images that only existed as additional platforms of removed names, unless a container needs them.

@@ -1,10 +1,9 @@
 //! Saves images to one archive that Docker's and OCI's tools can read.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufWriter, Read, Write};
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageId, Index, LayerForm, Manifest, Platform, media_type};
-use hoist_toolbox::Gather;
+use hoist_toolbox::{SortedMap, SortedSet};
 use serde::Serialize;
 use tokio::io::AsyncWrite;
 use tokio_util::io::SyncIoBridge;
@@ -33,7 +32,7 @@ struct Wanted {
     images: Vec<ImageId>,
     /// Their index, if it is also written.
     index: Option<IndexRecord>,
-    names: BTreeSet<String>,
+    names: SortedSet<String>,
 }
 
 /// A manifest of which all blobs exist here.
@@ -69,7 +68,7 @@ impl Images {
                 let names = name.filter(|name| !name.contains('@'));
                 match wanted.iter_mut().find(|known| known.images == images && known.index == index) {
                     Some(known) => known.names.extend(names),
-                    None => wanted.push(Wanted { images, index, names: names.into_iter().into_set() }),
+                    None => wanted.push(Wanted { images, index, names: names.into_iter().collect() }),
                 }
             }
         }
@@ -99,7 +98,7 @@ impl Images {
         writer: impl AsyncWrite + Send + Unpin + 'static,
         (format, layers): (SaveFormat, LayerForm),
     ) -> Result<(), Error> {
-        let names = names.iter().map(|name| name.clone().with_default_tag().to_string()).into_set();
+        let names = names.iter().map(|name| name.clone().with_default_tag().to_string()).collect::<SortedSet<_>>();
         let wanted = Wanted { images: vec![id.clone()], index: None, names };
         self.write_archive(vec![wanted], writer, format, layers).await
     }
@@ -116,11 +115,11 @@ impl Images {
             schema_version: 2,
             media_type: Some(media_type::OCI_INDEX.into()),
             manifests: Vec::new(),
-            annotations: BTreeMap::new(),
+            annotations: SortedMap::new(),
         };
         let mut docker = Vec::new();
-        let mut blobs: BTreeMap<Digest, u64> = BTreeMap::new();
-        let mut documents: BTreeMap<Digest, Vec<u8>> = BTreeMap::new();
+        let mut blobs: SortedMap<Digest, u64> = SortedMap::new();
+        let mut documents: SortedMap<Digest, Vec<u8>> = SortedMap::new();
         let mut kept = Vec::new();
         for Wanted { images, index: of, names } in &wanted {
             let Some(first) = images.first() else { continue };
@@ -165,8 +164,8 @@ impl Images {
         names: &[Reference],
         writer: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Result<(), Error> {
-        let mut blobs: BTreeMap<Digest, u64> = BTreeMap::new();
-        let mut documents: BTreeMap<Digest, Vec<u8>> = BTreeMap::new();
+        let mut blobs: SortedMap<Digest, u64> = SortedMap::new();
+        let mut documents: SortedMap<Digest, Vec<u8>> = SortedMap::new();
         documents.insert(prepared.descriptor.digest.clone(), prepared.bytes.clone());
         for (descriptor, bytes) in &prepared.extra {
             documents.insert(descriptor.digest.clone(), bytes.clone());
@@ -188,7 +187,7 @@ impl Images {
             schema_version: 2,
             media_type: Some(media_type::OCI_INDEX.into()),
             manifests,
-            annotations: BTreeMap::new(),
+            annotations: SortedMap::new(),
         };
         self.write_layout(index, documents, blobs, None, writer).await
     }
@@ -197,8 +196,8 @@ impl Images {
     async fn write_layout(
         &self,
         index: Index,
-        documents: BTreeMap<Digest, Vec<u8>>,
-        blobs: BTreeMap<Digest, u64>,
+        documents: SortedMap<Digest, Vec<u8>>,
+        blobs: SortedMap<Digest, u64>,
         docker: Option<Vec<DockerImage>>,
         writer: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Result<(), Error> {

@@ -1,10 +1,10 @@
 //! Names that refer to images for several platforms: one image has the name, and the others are kept with it.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use hoist_oci::{Descriptor, ImageId};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 use jiff::Timestamp;
 
 use super::state::{ImageRecord, IndexMember, IndexRecord, State};
@@ -99,14 +99,14 @@ impl State {
 
     /// Removes the indexes of these names. Returns the images that were their additional platforms and that nothing
     /// else needs.
-    pub(crate) fn forget_indexes<'n>(&mut self, names: impl IntoIterator<Item = &'n String>) -> BTreeSet<ImageId> {
+    pub(crate) fn forget_indexes<'n>(&mut self, names: impl IntoIterator<Item = &'n String>) -> SortedSet<ImageId> {
         let gone: Vec<IndexRecord> = names.into_iter().filter_map(|name| self.indexes.remove(name)).collect();
         let further = self.further();
         gone.into_iter()
             .flat_map(|index| index.members)
             .map(|member| member.id)
             .filter(|id| self.images.get(id).is_some_and(ImageRecord::is_nameless) && !further.contains(id))
-            .into_set()
+            .collect()
     }
 
     /// Removes images from all indexes. If one of them had the name of its index, the best remaining image gets it.
@@ -135,8 +135,8 @@ impl State {
                 images.entry(member.id.clone()).or_insert_with(|| ImageRecord {
                     manifest: member.manifest.clone(),
                     chain: member.chain.clone(),
-                    names: BTreeSet::new(),
-                    digests: BTreeSet::new(),
+                    names: SortedSet::new(),
+                    digests: SortedSet::new(),
                     parent: None,
                     last_tagged: None,
                     unsynced: index.unsynced.clone(),
@@ -158,8 +158,8 @@ mod tests {
             let record = ImageRecord {
                 manifest,
                 chain: Vec::new(),
-                names: BTreeSet::new(),
-                digests: BTreeSet::new(),
+                names: SortedSet::new(),
+                digests: SortedSet::new(),
                 parent: None,
                 last_tagged: None,
                 unsynced: None,
@@ -221,7 +221,7 @@ mod tests {
         assert!(state.index("r/a:1").is_none() && state.images[&id("c")].names.contains("r/a:1"));
         // The first index still exists under its digest.
         assert_eq!(state.further(), [&id("a")].into());
-        assert_eq!(state.forget_indexes([&first.name]), BTreeSet::from([id("a")]));
+        assert_eq!(state.forget_indexes([&first.name]), SortedSet::from([id("a")]));
         assert!(state.further().is_empty());
     }
 }

@@ -1,13 +1,11 @@
 //! The records of images and layers, and of their names.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use hoist_oci::{Descriptor, Digest, ImageId};
-use hoist_toolbox::Gather;
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, SortedSet, json};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -21,13 +19,13 @@ const VERSION: u32 = 1;
 pub(crate) struct State {
     version: u32,
     /// Images by id.
-    pub images: BTreeMap<ImageId, ImageRecord>,
+    pub images: SortedMap<ImageId, ImageRecord>,
     /// Layers by chain id (OCI config.md, "Layer ChainID").
-    pub layers: BTreeMap<Digest, LayerRecord>,
+    pub layers: SortedMap<Digest, LayerRecord>,
     /// Indexes with more local images than the one that has the name, by normalised name with tag or digest. An entry
     /// only counts while its primary image has that name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub indexes: BTreeMap<String, IndexRecord>,
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub indexes: SortedMap<String, IndexRecord>,
 }
 
 /// An index with images for several platforms, only one of which has the name locally. All its images are recorded;
@@ -66,10 +64,10 @@ pub(crate) struct ImageRecord {
     pub chain: Vec<Digest>,
     /// Normalised names with tags.
     #[serde(default)]
-    pub names: BTreeSet<String>,
+    pub names: SortedSet<String>,
     /// Normalised names with manifest or index digests.
     #[serde(default)]
-    pub digests: BTreeSet<String>,
+    pub digests: SortedSet<String>,
     /// The image from which it was committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<ImageId>,
@@ -136,7 +134,7 @@ impl State {
         let current = |unsynced: &Option<Epoch>| unsynced.as_ref().is_none_or(|e| e == epoch);
         self.layers.retain(|_, layer| current(&layer.unsynced) && dir_exists(&layer.dir));
         loop {
-            let known: BTreeSet<Digest> = self.layers.keys().cloned().into_set();
+            let known: SortedSet<Digest> = self.layers.keys().cloned().collect();
             self.layers.retain(|_, layer| layer.parent.as_ref().is_none_or(|p| known.contains(p)));
             if self.layers.len() == known.len() {
                 break;

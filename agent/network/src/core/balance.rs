@@ -1,9 +1,10 @@
 //! Virtual addresses. They are translated in each container's own namespace, so that the called task sees the caller's
 //! address.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
+
+use hoist_toolbox::SortedSet;
 
 use super::{Core, Kind, Live, overlay::Tunnel, refused};
 use crate::error::Error;
@@ -13,7 +14,7 @@ use crate::netns;
 
 impl Core {
     /// Updates the members behind the virtual addresses of these services, in all containers of the network.
-    pub(super) fn balance(&mut self, network: &str, services: &BTreeSet<String>) -> Result<(), Error> {
+    pub(super) fn balance(&mut self, network: &str, services: &SortedSet<String>) -> Result<(), Error> {
         let Some(tunnel) = self.tunnel_of(network) else { return Ok(()) };
         let virtuals: Vec<Virtual> = services.iter().flat_map(|id| virtuals(tunnel, id)).collect();
         let ports: Vec<MeshForward> = services.iter().flat_map(|id| mesh_forwards(tunnel, id)).collect();

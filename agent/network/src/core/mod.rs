@@ -20,12 +20,12 @@ mod route;
 mod secure;
 mod sysctl;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap, SortedSet};
 
 use self::overlay::Tunnel;
 use crate::dns::{Directory, ResolverSockets, Server};
@@ -52,7 +52,7 @@ pub(crate) struct Core {
     firewall: Firewall,
     /// Opened when it is first needed.
     connections: Option<Connections>,
-    networks: BTreeMap<String, Net>,
+    networks: SortedMap<String, Net>,
     containers: HashMap<String, Container>,
     ports: Ports,
     pool: Pool,
@@ -63,7 +63,7 @@ pub(crate) struct Core {
     /// The encrypted connections to other machines, while there are encrypted networks.
     secure: Option<Secure>,
     /// IDs of restored encrypted networks for which the cluster has not named the other machines yet.
-    untold: BTreeSet<String>,
+    untold: SortedSet<String>,
     /// The reason why firewalld does not let the bridges' packets pass.
     distrusted: Option<String>,
     place: Place,
@@ -146,7 +146,7 @@ impl Core {
             rtnl,
             firewall,
             connections: None,
-            networks: BTreeMap::new(),
+            networks: SortedMap::new(),
             containers: HashMap::new(),
             ports: Ports::new(options.ports, options.relays, place.clone()),
             pool: Pool::start(options.ready_sandboxes).map_err(open)?,
@@ -154,7 +154,7 @@ impl Core {
             mesh: mesh::Mesh::default(),
             key: PrivateKey::random(),
             secure: None,
-            untold: BTreeSet::new(),
+            untold: SortedSet::new(),
             distrusted: None,
             place,
             uplink,

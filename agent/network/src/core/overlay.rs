@@ -4,12 +4,12 @@
 //! container finds its own machine's gateway. The cluster tells which machines the tunnel leads to; this is never
 //! learned from packets.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
 use hoist_proto::id::ServiceId;
 use hoist_proto::spec::VirtualService;
-use hoist_toolbox::Gather;
+use hoist_toolbox::{SortedMap, SortedSet};
 
 use super::secure::{Machines, change_encrypted};
 use super::{Core, Kind, bridge, refused, refused_batch};
@@ -38,7 +38,7 @@ pub(super) struct Tunnel {
     pub(super) peers: HashMap<String, Peer>,
     pub(super) services: HashMap<ServiceId, VirtualService>,
     /// For each service, the ids of the peers that accept new connections.
-    pub(super) serving: HashMap<String, BTreeSet<String>>,
+    pub(super) serving: HashMap<String, SortedSet<String>>,
     /// The entries that the kernel has.
     told: Told,
 }
@@ -48,7 +48,7 @@ pub(super) struct Tunnel {
 struct Changes {
     steps: Vec<Step>,
     /// Services whose members have changed.
-    unbalanced: BTreeSet<String>,
+    unbalanced: SortedSet<String>,
     machines: Machines,
 }
 
@@ -58,10 +58,10 @@ struct Told {
     /// Whether machines are reached through the encrypted tunnel, by their inner addresses.
     encrypted: bool,
     /// For each link address, the machine on which it is.
-    forwards: BTreeMap<MacAddress, IpAddr>,
-    neighbours: BTreeMap<IpAddr, MacAddress>,
+    forwards: SortedMap<MacAddress, IpAddr>,
+    neighbours: SortedMap<IpAddr, MacAddress>,
     /// The machine's own neighbours on the routing mesh's network: for each container, the link address of its machine.
-    hosts: BTreeMap<IpAddr, MacAddress>,
+    hosts: SortedMap<IpAddr, MacAddress>,
 }
 
 /// A request to the kernel.
@@ -263,11 +263,11 @@ impl Core {
             self.ensure_encrypted_link(network, overlay, &name, settings)?;
         }
         if overlay.mesh {
-            told.hosts = self.rtnl.neighbours(bridge).map_err(refused(action()))?.into_iter().into_map();
+            told.hosts = self.rtnl.neighbours(bridge).map_err(refused(action()))?.into_iter().collect();
         }
         let index = if let Some(link) = self.rtnl.link(&name).map_err(refused(action()))? {
-            told.forwards = self.rtnl.forwards(link.index).map_err(refused(action()))?.into_iter().into_map();
-            told.neighbours = self.rtnl.neighbours(link.index).map_err(refused(action()))?.into_iter().into_map();
+            told.forwards = self.rtnl.forwards(link.index).map_err(refused(action()))?.into_iter().collect();
+            told.neighbours = self.rtnl.neighbours(link.index).map_err(refused(action()))?.into_iter().collect();
             link.index
         } else {
             let mut batch = Batch::default();
@@ -360,7 +360,7 @@ impl Core {
         let network = self.find(network)?.network.clone();
         let Self { networks, directory, .. } = self;
         let tunnel = tunnel(networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
-        let mut unbalanced = BTreeSet::new();
+        let mut unbalanced = SortedSet::new();
         let (mut withdrawn, mut closed) = (Vec::new(), Vec::new());
         for id in gone {
             if let Some(service) = tunnel.services.remove(id.as_str()) {

@@ -4,13 +4,13 @@
 //! That process binds its own sockets beside those of the daemon, and redirects port 53 to them ([`socket`]). The next
 //! daemon does the same, so that no query is refused in between.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::directory::{Directory, State};
@@ -23,7 +23,7 @@ use crate::options::DnsOptions;
 use crate::store::Store;
 
 /// The name servers of this process, by their addresses in memory.
-static RUNNING: Mutex<BTreeMap<usize, Arc<Shared>>> = Mutex::new(BTreeMap::new());
+static RUNNING: Mutex<SortedMap<usize, Arc<Shared>>> = Mutex::new(SortedMap::new());
 
 /// What the daemon knows about names, and the containers that ask for them.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -305,7 +305,7 @@ pub(super) fn parse(body: &[u8]) -> Option<LinkInfo> {
         match kind {
             libc::IFLA_IFNAME => link.name = read_text(value)?.to_owned(),
             libc::IFLA_MTU => link.mtu = read_ne32(value)?,
-            libc::IFLA_IFALIAS => link.alias = Some(read_text(value)?.to_owned()),
+            libc::IFLA_IFALIAS => link.alias = read_text(value).map(str::to_owned),
             libc::IFLA_MASTER => link.master = Some(read_ne32(value)?),
             libc::IFLA_ADDRESS => link.mac = value.try_into().ok().map(MacAddress),
             libc::IFLA_LINKINFO => {

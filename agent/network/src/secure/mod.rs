@@ -9,14 +9,13 @@
 mod kernel;
 mod user;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 
-use hoist_toolbox::Gather;
+use hoist_toolbox::{SortedMap, SortedSet};
 use nix::errno::Errno;
 
 use self::kernel::Kernel;
@@ -61,9 +60,9 @@ pub(crate) struct Secure {
     /// The address to which packets must be sent; the kernel accepts packets to any address.
     local: Option<IpAddr>,
     link: Link,
-    peers: BTreeMap<NodeKey, Far>,
+    peers: SortedMap<NodeKey, Far>,
     /// Peers from an earlier daemon that the kernel still has, and that were not reported yet.
-    stale: BTreeSet<NodeKey>,
+    stale: SortedSet<NodeKey>,
     /// Whether this daemon has created it. Links that an earlier daemon has created use another tunnel, and must be
     /// replaced.
     pub(crate) fresh: bool,
@@ -104,8 +103,8 @@ impl Secure {
             port: device.port,
             local: None,
             link: Link::Kernel(kernel),
-            peers: BTreeMap::new(),
-            stale: device.peers.into_iter().into_set(),
+            peers: SortedMap::new(),
+            stale: device.peers.into_iter().collect(),
             fresh: false,
         };
         Ok(Some((secure, device.key)))
@@ -133,7 +132,7 @@ impl Secure {
             Link::User(user)
         };
         let own = key.public();
-        let (peers, stale) = (BTreeMap::new(), BTreeSet::new());
+        let (peers, stale) = (SortedMap::new(), SortedSet::new());
         let local = (!by_kernel).then_some(ends.local);
         let mut secure = Self { namespace, rtnl, own, port: ends.port, local, link, peers, stale, fresh: true };
         secure.bring_up(ends)?;
@@ -176,7 +175,7 @@ impl Secure {
 
     /// Adds and removes containers on other machines. A machine stays as long as it has containers.
     pub(crate) fn change(&mut self, come: &[(NodeKey, IpAddr)], gone: &[NodeKey]) -> io::Result<()> {
-        let mut changed = BTreeSet::new();
+        let mut changed = SortedSet::new();
         for (key, address) in come.iter().filter(|(key, _)| *key != self.own) {
             let far = self.peers.entry(*key).or_insert_with(|| {
                 changed.insert(*key);

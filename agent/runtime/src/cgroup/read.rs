@@ -1,9 +1,8 @@
 //! Reads the resource usage of a cgroup. The values of a controller that the host does not have stay zero.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use super::stats::{BlkioStats, CgroupStats, CpuStats, DeviceIo, HugetlbStats, MemoryStats, PidsStats};
 use super::{Cgroup, CgroupError};
@@ -59,14 +58,14 @@ fn number(dir: &Path, file: &str) -> Option<u64> {
 }
 
 /// Parses lines that contain a name and a number.
-fn table(text: &str) -> BTreeMap<String, u64> {
+fn table(text: &str) -> SortedMap<String, u64> {
     text.lines()
         .filter_map(|line| line.split_once(' '))
         .filter_map(|(name, number)| Some((name.to_owned(), number.trim().parse().ok()?)))
-        .into_map()
+        .collect()
 }
 
-fn entry(table: &BTreeMap<String, u64>, name: &str) -> u64 {
+fn entry(table: &SortedMap<String, u64>, name: &str) -> u64 {
     table.get(name).copied().unwrap_or(0)
 }
 
@@ -170,7 +169,7 @@ fn blkio_v1(dir: &Path) -> BlkioStats {
 
 /// Merges two lists of lines such as `8:0 Read 123`.
 fn merge_blkio_v1(bytes: &str, requests: &str) -> BlkioStats {
-    let mut devices: BTreeMap<(u64, u64), DeviceIo> = BTreeMap::new();
+    let mut devices: SortedMap<(u64, u64), DeviceIo> = SortedMap::new();
     for (text, counts_bytes) in [(bytes, true), (requests, false)] {
         for line in text.lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
@@ -190,9 +189,9 @@ fn merge_blkio_v1(bytes: &str, requests: &str) -> BlkioStats {
     BlkioStats { devices: devices.into_values().collect() }
 }
 
-fn hugetlb(dir: &Path, v2: bool) -> BTreeMap<String, HugetlbStats> {
+fn hugetlb(dir: &Path, v2: bool) -> SortedMap<String, HugetlbStats> {
     let suffix = if v2 { ".current" } else { ".usage_in_bytes" };
-    let mut pages = BTreeMap::new();
+    let mut pages = SortedMap::new();
     for entry_name in std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name()) {
         let size = entry_name
             .to_str()

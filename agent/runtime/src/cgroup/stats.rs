@@ -1,5 +1,6 @@
 //! A container's resource usage, in the same form on v1 and v2.
 
+use hoist_toolbox::SortedMap;
 use serde::Serialize;
 
 /// The resource usage of a cgroup.
@@ -15,7 +16,7 @@ pub struct CgroupStats {
     /// Block devices.
     pub blkio: BlkioStats,
     /// Huge pages, by page size.
-    pub hugetlb: std::collections::BTreeMap<String, HugetlbStats>,
+    pub hugetlb: SortedMap<String, HugetlbStats>,
 }
 
 /// Huge pages of one size, in bytes.
@@ -67,7 +68,7 @@ pub struct MemoryStats {
     /// Processes killed for lack of memory.
     pub oom_kills: u64,
     /// The contents of `memory.stat`, under the kernel's names.
-    pub stat: std::collections::BTreeMap<String, u64>,
+    pub stat: SortedMap<String, u64>,
 }
 
 /// Processes and threads.

@@ -1,10 +1,9 @@
 //! The manifest beside CRIU's images: the names under which CRIU was given resources from outside the container.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "hoist-checkpoint.json";
@@ -22,7 +21,7 @@ pub(super) struct Manifest {
     pub network: bool,
     /// CRIU's images with their lengths in bytes: CRIU never returns if some of them are truncated.
     #[serde(default)]
-    images: BTreeMap<String, u64>,
+    images: SortedMap<String, u64>,
 }
 
 /// A mount whose source is on the host.
@@ -35,7 +34,7 @@ pub(super) struct External {
 
 impl Manifest {
     pub(super) fn new(streams: [Option<u64>; 3], mounts: Vec<External>, network: bool) -> Self {
-        Self { version: VERSION, streams, mounts, network, images: BTreeMap::new() }
+        Self { version: VERSION, streams, mounts, network, images: SortedMap::new() }
     }
 
     /// Writes the manifest. Must be called last: without the manifest the images are not a checkpoint.

@@ -1,9 +1,9 @@
 //! Compiles an OCI profile to a BPF program.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use hoist_toolbox::SortedMap;
 use libc::sock_filter;
 use oci_spec::runtime::{
     Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompFilterFlag, LinuxSeccompOperator,
@@ -225,7 +225,7 @@ fn program(profile: &LinuxSeccomp, default: u32, abis: &[Abi]) -> Result<Vec<soc
 
 /// Returns the ranges of system call numbers of one architecture, each with its filter.
 fn segments(profile: &LinuxSeccomp, default: u32, abi: Abi) -> Result<Vec<(u32, Leaf)>, SeccompError> {
-    let mut leaves: BTreeMap<u32, Leaf> = BTreeMap::new();
+    let mut leaves: SortedMap<u32, Leaf> = SortedMap::new();
     let mut newest = 0;
     for rule in profile.syscalls().iter().flatten() {
         let gives = action(rule.action(), rule.errno_ret())?;

@@ -154,12 +154,11 @@ impl Classic {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use hoist_build::{
         StepInfo,
         dockerfile::{GlobalScope, Platform, Pos, Span, parse},
     };
+    use hoist_toolbox::SortedMap;
 
     use super::*;
 
@@ -171,7 +170,7 @@ mod tests {
     fn steps_come_in_the_files_order() {
         let file = parse("Dockerfile", b"FROM a AS x\nRUN 1\nFROM b AS unused\nFROM c\nENV A=b\nRUN 2\n").unwrap();
         let local = Platform::host();
-        let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
+        let global = GlobalScope::new(&file, &SortedMap::new(), &local, &local).unwrap();
         let mut plan = Plan::new(&file, &global, [], None).unwrap();
         plan.order = vec![0, 2];
         let mut classic = Classic::new(&file, &plan, false);

@@ -1,13 +1,10 @@
 //! The parameters of `POST /build`.
 
-use std::collections::BTreeMap;
-
 use axum::http::HeaderMap;
 use base64::Engine as _;
 use hoist_build::CacheLocation;
 use hoist_proto::spec::{Resources, Ulimit};
-use hoist_toolbox::Gather;
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
@@ -38,8 +35,8 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
             return Err(ApiError::bad_request(format!("{name}={value} is not supported: {why}")));
         }
     }
-    let args: BTreeMap<String, Option<String>> = json(query, "buildargs")?;
-    let labels: BTreeMap<String, String> = json(query, "labels")?;
+    let args: SortedMap<String, Option<String>> = json(query, "buildargs")?;
+    let labels: SortedMap<String, String> = json(query, "labels")?;
     let ulimits: Vec<Limit> = json(query, "ulimits")?;
     let cache_from: Vec<String> = json(query, "cachefrom")?;
     let mut hosts = Vec::new();
@@ -52,7 +49,7 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
     let tags = query.all("t").filter(|tag| !tag.is_empty()).map(str::to_owned).collect();
     Ok(BuildOrder {
         target: query.text("target").map(str::to_owned),
-        args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).into_map(),
+        args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
         labels,
         platforms: query.text("platform").map(str::to_owned).into_iter().collect(),
         no_cache: query.flag("nocache"),
@@ -72,7 +69,7 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
             .into_iter()
             .map(|image| CacheLocation {
                 kind: "registry".to_owned(),
-                options: BTreeMap::from([("ref".to_owned(), image)]),
+                options: SortedMap::from([("ref".to_owned(), image)]),
             })
             .collect(),
         ..BuildOrder::default()
@@ -114,11 +111,11 @@ fn json<T: DeserializeOwned + Default>(query: &Params, name: &str) -> Result<T, 
 
 /// Parses `X-Registry-Config`: credentials by registry, each in the format of the builder's orders. Those that cannot
 /// be parsed are ignored, as in dockerd: base images may need no credentials.
-fn credentials(headers: &HeaderMap) -> BTreeMap<String, String> {
+fn credentials(headers: &HeaderMap) -> SortedMap<String, String> {
     let text = headers.get("x-registry-config").and_then(|header| header.to_str().ok());
-    let Some(bytes) = text.and_then(auth::bytes) else { return BTreeMap::new() };
-    let configs: Option<BTreeMap<String, serde_json::Value>> = json::from_slice(&bytes).unwrap_or_default();
-    let mut found = BTreeMap::new();
+    let Some(bytes) = text.and_then(auth::bytes) else { return SortedMap::new() };
+    let configs: Option<SortedMap<String, serde_json::Value>> = json::from_slice(&bytes).unwrap_or_default();
+    let mut found = SortedMap::new();
     for (registry, config) in configs.unwrap_or_default() {
         let header = base64::prelude::BASE64_URL_SAFE.encode(config.to_string());
         if auth::decode(&header).is_err() {

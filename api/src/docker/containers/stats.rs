@@ -9,7 +9,6 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use hoist_engine::{EngineError, ErrorKind, Stats};
-use hoist_toolbox::Gather;
 use tokio::sync::Semaphore;
 
 use crate::json::Json;
@@ -125,7 +124,7 @@ fn show(id: &str, name: &str, now: Option<&Stats>, before: Option<&Stats>, versi
             };
             (name.clone(), net)
         })
-        .into_map();
+        .collect();
     shown
 }
 

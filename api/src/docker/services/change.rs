@@ -1,7 +1,5 @@
 //! `POST /services/create`, `POST /services/{id}/update` and `DELETE /services/{id}`.
 
-use std::collections::BTreeMap;
-
 use axum::{
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode},
@@ -12,7 +10,7 @@ use hoist_proto::{
     id::{ContainerId, ServiceId},
     spec::ServiceSpec,
 };
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use crate::json::Json;
 use crate::{
@@ -120,7 +118,7 @@ async fn translate(
         .into_iter()
         .filter(|network| network.is_predefined())
         .map(|network| (network.id, network.spec.name))
-        .into_map();
+        .collect::<SortedMap<_, _>>();
     let mut spec = service::service(body, Around { base, predefined: &predefined })?;
     let is_same = |base: &&ServiceSpec| {
         (&base.task.container.image, base.task.force_update) == (&spec.task.container.image, spec.task.force_update)
@@ -148,6 +146,6 @@ async fn explain(state: &State, error: ControlError) -> ApiError {
 }
 
 fn publish(state: &State, action: &str, id: &str, name: &str) {
-    let attributes = BTreeMap::from([("name".to_owned(), name.to_owned())]);
+    let attributes = SortedMap::from([("name".to_owned(), name.to_owned())]);
     state.engine.events().publish("service", action, Actor { id: id.to_owned(), attributes });
 }

@@ -1,10 +1,6 @@
 //! Lists a project's containers on all nodes and reports their events. Each node's engine contributes its own.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
-    pin::Pin,
-};
+use std::{convert::Infallible, pin::Pin};
 
 use axum::{
     body::Body,
@@ -20,8 +16,7 @@ use hoist_proto::{
     label::{self, PROJECT},
     spec::Node,
 };
-use hoist_toolbox::Gather;
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, SortedSet, json};
 use serde::Deserialize;
 use serde_json::json;
 use tokio_stream::StreamMap;
@@ -100,7 +95,7 @@ fn call(containers: &mut [Summary], node: &Node, elsewhere: bool) {
 /// Adds the ports that every node publishes for the containers' services.
 fn add_mesh(state: &State, containers: &mut [Summary]) {
     let Some(control) = state.member.control() else { return };
-    let mut known = BTreeMap::<String, Vec<PortSummary>>::new();
+    let mut known = SortedMap::<String, Vec<PortSummary>>::new();
     for container in containers {
         let Some(service) = container.labels.get(label::TASK_SERVICE) else { continue };
         let ports = known.entry(service.clone()).or_insert_with(|| {
@@ -148,9 +143,9 @@ pub async fn events(
     let lines = async_stream::stream! {
         let mut all = StreamMap::<Option<NodeId>, Lines>::new();
         all.insert(None, Box::pin(own.filter_map(async |line| line.ok())));
-        let mut heard = BTreeMap::<NodeId, i128>::new();
+        let mut heard = SortedMap::<NodeId, i128>::new();
         loop {
-            let present: BTreeSet<&NodeId> = all.keys().flatten().into_set();
+            let present: SortedSet<&NodeId> = all.keys().flatten().collect();
             let others = nodes(&state, &name, false).map(|(_, others)| others).unwrap_or_default();
             let new: Vec<Node> = others.into_iter().filter(|node| !present.contains(&node.id)).collect();
             for node in new {

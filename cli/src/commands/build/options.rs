@@ -1,6 +1,6 @@
 //! Converts flags to a build.
 
-use std::{collections::BTreeMap, env::VarError};
+use std::env::VarError;
 
 use base64::Engine as _;
 use hoist_build::{Attestations, CacheLocation, Provenance, dockerfile::describe::Question};
@@ -9,7 +9,7 @@ use hoist_proto::{
     spec::{Resources, Ulimit},
     unit,
 };
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use super::builders;
 use super::{
@@ -44,7 +44,7 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
     let tags = args.tags;
     let contexts =
         args.build_contexts.iter().map(|entry| pair("build-context", entry)).collect::<Result<Vec<_>, _>>()?;
-    let mut build_args = BTreeMap::new();
+    let mut build_args = SortedMap::new();
     for entry in &args.build_args {
         match entry.split_once('=') {
             Some((name, value)) => drop(build_args.insert(name.to_owned(), value.to_owned())),
@@ -59,7 +59,7 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
         Wanted { load: args.load, push: args.push, named: !tags.is_empty(), epoch: source_date_epoch.is_some() };
     let destinations = destinations(&args.outputs, wanted)?;
     let (annotations, index_annotations) = annotations(&args.annotations)?;
-    let mut secrets = BTreeMap::new();
+    let mut secrets = SortedMap::new();
     for entry in &args.secrets {
         let (id, bytes) = secret(entry)?;
         secrets.insert(id, base64::prelude::BASE64_STANDARD.encode(bytes));
@@ -81,7 +81,7 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
         ulimits: args.ulimits.iter().map(|entry| ulimit(entry)).collect::<Result<_, _>>()?,
         cgroup_parent: args.cgroup_parent,
         secrets,
-        ssh: args.ssh.iter().map(|entry| agent(entry)).try_into_map()?,
+        ssh: args.ssh.iter().map(|entry| agent(entry)).collect::<Result<SortedMap<_, _>, _>>()?,
         allow: args.allow,
         tags,
         source_date_epoch,
@@ -223,14 +223,14 @@ fn pair(flag: &str, entry: &str) -> Result<(String, String), Failure> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-fn pairs(flag: &str, entries: &[String]) -> Result<BTreeMap<String, String>, Failure> {
+fn pairs(flag: &str, entries: &[String]) -> Result<SortedMap<String, String>, Failure> {
     entries
         .iter()
         .map(|entry| if entry.contains('=') { pair(flag, entry) } else { Ok((entry.clone(), String::new())) })
-        .try_into_map()
+        .collect()
 }
 
-type Annotations = BTreeMap<String, String>;
+type Annotations = SortedMap<String, String>;
 
 /// Parses `NAME=VALUE`, optionally with the prefix `manifest:`, `index:` or both. Returns the annotations for the
 /// manifests and those for the index.
@@ -279,7 +279,7 @@ fn ulimit(entry: &str) -> Result<Ulimit, Failure> {
 
 /// Parses `id=…,src=FILE` or `id=…,env=NAME`. An id alone is the name of a variable or a file.
 pub fn secret(entry: &str) -> Result<(String, Vec<u8>), Failure> {
-    let mut fields = BTreeMap::new();
+    let mut fields = SortedMap::new();
     for part in entry.split(',') {
         let (key, value) = part.split_once('=').unwrap_or(("id", part));
         let key = match key {
@@ -340,7 +340,7 @@ pub fn agent(entry: &str) -> Result<(String, String), Failure> {
 
 /// Parses the name of an image, or `type=…,key=value,…`.
 pub fn cache(entry: &str) -> Result<CacheLocation, Failure> {
-    let mut options = BTreeMap::new();
+    let mut options = SortedMap::new();
     if !entry.contains('=') {
         options.insert("ref".to_owned(), entry.to_owned());
         return Ok(CacheLocation { kind: "registry".to_owned(), options });
@@ -393,11 +393,11 @@ mod tests {
     #[test]
     fn manifests_are_annotated_and_the_index() {
         let read = |entry: &str| annotations(&[entry.to_owned()]).map_err(|failure| failure.message);
-        let one = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
+        let one = |name: &str, value: &str| SortedMap::from([(name.to_owned(), value.to_owned())]);
         for entry in ["a.b=c", "manifest:a.b=c"] {
-            assert_eq!(read(entry).unwrap(), (one("a.b", "c"), BTreeMap::new()));
+            assert_eq!(read(entry).unwrap(), (one("a.b", "c"), SortedMap::new()));
         }
-        assert_eq!(read("index:a=b").unwrap(), (BTreeMap::new(), one("a", "b")));
+        assert_eq!(read("index:a=b").unwrap(), (SortedMap::new(), one("a", "b")));
         assert_eq!(read("manifest,index:a=b").unwrap(), (one("a", "b"), one("a", "b")));
         assert_eq!(read("x:y=z:w").unwrap().0, one("x:y", "z:w"));
         for entry in ["manifest[linux/amd64]:a=b", "manifest-descriptor:a=b", "index,index-descriptor:a=b"] {

@@ -1,10 +1,9 @@
 //! Runs several builds in parallel, each as soon as the builds that it depends on are done. The daemon runs steps that
 //! they have in common only once.
 
-use std::collections::BTreeMap;
-
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hoist_build::BuildResult;
+use hoist_toolbox::SortedMap;
 
 use super::{Job, perform, prepare, view::Views};
 use crate::{Context, args::build::Progress, failure::Failure};
@@ -21,7 +20,7 @@ pub struct Part {
 #[derive(Debug, Default)]
 pub struct Several {
     /// The results by name; builds that were only checked have none.
-    pub results: BTreeMap<String, BuildResult>,
+    pub results: SortedMap<String, BuildResult>,
     /// Whether any build's checks found something.
     pub found: bool,
 }
@@ -45,7 +44,7 @@ pub async fn several(
     cx: &Context,
     (kind, parts): (&str, &[Part]),
     How { progress, check, at_once }: How,
-    mut job: impl FnMut(&str, &BTreeMap<String, BuildResult>) -> Result<Job, Failure>,
+    mut job: impl FnMut(&str, &SortedMap<String, BuildResult>) -> Result<Job, Failure>,
 ) -> Result<Several, Failure> {
     let views = Views::new(cx.printer, progress);
     let alone = parts.len() == 1;

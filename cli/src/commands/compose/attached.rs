@@ -1,9 +1,8 @@
 //! Runs a project in the foreground: shows its output, and handles Ctrl-C and containers that stop.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use hoist_compose::model::{DependencyCondition, Project};
 use hoist_proto::spec::StopOptions;
+use hoist_toolbox::{SortedMap, SortedSet};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::{
@@ -32,7 +31,7 @@ pub struct Attached {
     /// When `up` began, by the daemon's clock. Output from before is not shown.
     pub began: String,
     /// Containers that `up` has started; some may have ended already.
-    pub started: BTreeSet<String>,
+    pub started: SortedSet<String>,
     pub abort_on_exit: bool,
     pub abort_on_failure: bool,
     pub exit_code_from: Option<String>,
@@ -106,7 +105,7 @@ pub async fn run(
         let is_old = !container.is_running() && !how.started.contains(&container.id);
         live.add(container, is_old);
     }
-    let mut codes: BTreeMap<String, i64> = BTreeMap::new();
+    let mut codes: SortedMap<String, i64> = SortedMap::new();
     let code = loop {
         tokio::select! {
             end = live.next() => {
@@ -192,7 +191,7 @@ async fn exit_code(
     context: &Context,
     project: &Project,
     service: &str,
-    seen: &BTreeMap<String, i64>,
+    seen: &SortedMap<String, i64>,
 ) -> Result<i64, Failure> {
     if let Some(code) = seen.get(service) {
         return Ok(*code);

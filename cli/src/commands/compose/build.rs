@@ -1,7 +1,5 @@
 //! `hoist compose build`, and the builds at the start of `up`.
 
-use std::collections::BTreeMap;
-
 use base64::Engine as _;
 use hoist_compose::model::{Build, Dependents, Project, Service};
 use hoist_docker::dto::build::{BuildOrder, OutputOrder};
@@ -10,7 +8,7 @@ use hoist_proto::{
     spec::{Resources, Ulimit},
     unit,
 };
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 use indexmap::IndexSet;
 
 use super::{
@@ -127,7 +125,7 @@ async fn build(
     quiet: bool,
 ) -> Result<bool, Failure> {
     let mut parts = Vec::new();
-    let mut jobs = BTreeMap::new();
+    let mut jobs = SortedMap::new();
     for name in order(project, wanted)? {
         let Some(service) = project.services.get(&name).or_else(|| project.disabled_services.get(&name)) else {
             continue;
@@ -208,11 +206,11 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         _ => file.clone(),
     });
     let lookup = |name: &str| project.environment.get(name).cloned();
-    let mut args: BTreeMap<String, String> = build
+    let mut args: SortedMap<String, String> = build
         .args
         .iter()
         .filter_map(|(name, value)| Some((name.clone(), value.clone().or_else(|| lookup(name))?)))
-        .into_map();
+        .collect();
     for entry in &choice.args {
         match entry.split_once('=') {
             Some((name, value)) => drop(args.insert(name.to_owned(), value.to_owned())),
@@ -230,14 +228,14 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         };
         contexts.push((name.clone(), place));
     }
-    let mut ssh = BTreeMap::new();
+    let mut ssh = SortedMap::new();
     let written = build.ssh.iter().map(|(id, path)| if path.is_empty() { id.clone() } else { format!("{id}={path}") });
     for entry in written.chain(choice.ssh.iter().cloned()) {
         let (id, path) = agent(&entry)?;
         ssh.insert(id, path);
     }
-    let mut labels: BTreeMap<String, String> =
-        build.labels.iter().map(|(name, value)| (name.clone(), value.clone())).into_map();
+    let mut labels: SortedMap<String, String> =
+        build.labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
     labels.insert(label::PROJECT.to_owned(), project.name.clone());
     labels.insert(label::SERVICE.to_owned(), service.name.clone());
     let mut tags = vec![project.image_of(service)];
@@ -280,8 +278,8 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
     Ok(Job { source, file, inline: build.dockerfile_inline.clone(), contexts, destinations: vec![destination], order })
 }
 
-fn secrets(project: &Project, service: &Service, build: &Build) -> Result<BTreeMap<String, String>, Failure> {
-    let mut found = BTreeMap::new();
+fn secrets(project: &Project, service: &Service, build: &Build) -> Result<SortedMap<String, String>, Failure> {
+    let mut found = SortedMap::new();
     for mount in &build.secrets {
         let wrong =
             |what: &str| Failure::new(format!("service {}: build secret {:?} {what}", service.name, mount.source));

@@ -1,13 +1,10 @@
 //! `hoist compose config`: validates the files and prints the resolved configuration or a part of it.
 
-use std::collections::BTreeSet;
-
 use hoist_compose::{
     Faults, LoadOptions, load_model,
     model::{Dependents, Project},
 };
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedSet};
 
 use super::{
     args::{ConfigArgs, ConfigFormat, ProjectArgs},
@@ -87,11 +84,11 @@ fn unfinished(context: &Context, options: &LoadOptions, config: &ConfigArgs) -> 
             services().filter_map(|(_, service)| Some(format!("{}\n", service.get("image")?.as_str()?))).collect()
         }
         ConfigArgs { profiles: true, .. } => {
-            let names: BTreeSet<&str> = services()
+            let names: SortedSet<&str> = services()
                 .filter_map(|(_, service)| service.get("profiles")?.as_array())
                 .flatten()
                 .filter_map(|name| name.as_str())
-                .into_set();
+                .collect();
             names.iter().map(|name| format!("{name}\n")).collect()
         }
         ConfigArgs { hash: Some(_), .. } => {
@@ -108,7 +105,7 @@ async fn part(context: &Context, config: &ConfigArgs, project: &Project) -> Resu
     Ok(if config.services {
         lines(project.services.keys().cloned().collect())
     } else if config.images {
-        let images: BTreeSet<String> = project.services.values().map(|service| project.image_of(service)).into_set();
+        let images: SortedSet<String> = project.services.values().map(|service| project.image_of(service)).collect();
         lines(images.into_iter().collect())
     } else if config.networks {
         lines(project.networks.keys().cloned().collect())
@@ -118,7 +115,7 @@ async fn part(context: &Context, config: &ConfigArgs, project: &Project) -> Resu
         lines(project.models.keys().cloned().collect())
     } else if config.profiles {
         let services = project.services.values().chain(project.disabled_services.values());
-        let profiles: BTreeSet<&String> = services.flat_map(|service| &service.profiles).into_set();
+        let profiles: SortedSet<&String> = services.flat_map(|service| &service.profiles).collect();
         lines(profiles.into_iter().cloned().collect())
     } else if config.environment {
         let mut variables: Vec<String> =

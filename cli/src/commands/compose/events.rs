@@ -1,9 +1,7 @@
 //! `hoist compose events`: streams the events of the project's containers.
 
-use std::collections::BTreeMap;
-
 use hoist_docker::dto::system::Event;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -54,7 +52,7 @@ struct Line<'a> {
     action: &'a str,
     id: &'a str,
     service: &'a str,
-    attributes: BTreeMap<&'a str, &'a str>,
+    attributes: SortedMap<&'a str, &'a str>,
 }
 
 pub async fn run(context: &Context, args: &ProjectArgs, flags: &EventsArgs) -> Outcome {
@@ -80,7 +78,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &EventsArgs) -> O
                 action: &event.action,
                 id: &event.actor.id,
                 service: event.service(),
-                attributes: attributes.into_map(),
+                attributes: attributes.collect(),
             };
             context.printer.line(serde_json::to_string(&line)?)?;
         } else {

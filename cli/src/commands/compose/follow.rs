@@ -1,8 +1,9 @@
 //! Shows the progress of a change to a project, which the daemon reports, until it ends.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use hoist_proto::spec::{PlanAction, PlanStep, ProjectEvent, ResourceKind, ServiceReady, TaskState};
+use hoist_toolbox::SortedSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{args::ProjectArgs, output};
@@ -24,7 +25,7 @@ const LAST_WORDS: usize = 5;
 pub struct Ended {
     pub ready: Vec<ServiceReady>,
     /// Containers that were started, including those that have exited since.
-    pub started: BTreeSet<String>,
+    pub started: SortedSet<String>,
 }
 
 /// Sends a request that is answered with a stream of [`ProjectEvent`]s, and shows the events.
@@ -41,7 +42,7 @@ pub async fn follow(
     let mut board = Board::new(context.printer, args.progress.unwrap_or_default(), title);
     let mut pulls = Pulls::default();
     let mut suspect = None;
-    let mut kept = Kept { all: title == "start", names: BTreeSet::new() };
+    let mut kept = Kept { all: title == "start", names: SortedSet::new() };
     let ended = watch(&mut lines, &mut board, (&mut pulls, &mut kept), &mut suspect, args.verbose).await;
     board.finish();
     if let (Err(_), Some(suspect)) = (&ended, suspect) {
@@ -63,7 +64,7 @@ struct Suspect {
 #[derive(Debug)]
 struct Kept {
     all: bool,
-    names: BTreeSet<String>,
+    names: SortedSet<String>,
 }
 
 impl Kept {

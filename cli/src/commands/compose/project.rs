@@ -6,8 +6,7 @@ use std::{
 };
 
 use hoist_compose::{ConfigFile, Faults, LoadOptions, load, model::Project};
-use hoist_toolbox::Gather;
-use hoist_toolbox::suggest;
+use hoist_toolbox::{SortedMap, suggest};
 
 use super::{args::ProjectArgs, as_me, containers, remote, up};
 use crate::{Context, failure::Failure, spec::Surroundings};
@@ -67,8 +66,9 @@ pub fn load_with(context: &Context, options: &LoadOptions) -> Result<Project, Fa
 pub fn options(context: &Context, args: &ProjectArgs) -> Result<LoadOptions, Failure> {
     let files = args.files.iter().map(|path| config_file(context, args, path)).collect::<Result<_, _>>()?;
     // Variables that are not text cannot be named in a file, so interpolation does not need them.
-    let env =
-        env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?))).into_map();
+    let env = env::vars_os()
+        .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
+        .collect::<SortedMap<_, _>>();
     Ok(LoadOptions {
         files,
         project_directory: args.project_directory.clone(),

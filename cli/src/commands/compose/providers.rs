@@ -3,11 +3,10 @@
 //! `PROGRAM compose --project-name=NAME up --OPTION=VALUE SERVICE` creates what the service stands for. It reports its
 //! progress and the variables for dependent services in lines of JSON. `down` and `stop` have the same form.
 
-use std::{collections::BTreeSet, path::PathBuf, process::Stdio};
+use std::{path::PathBuf, process::Stdio};
 
 use hoist_compose::model::{Dependents, Project, Provider, Service};
-use hoist_toolbox::Gather;
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedSet, json};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::{
@@ -154,8 +153,8 @@ fn order(project: &Project) -> Result<Vec<String>, Failure> {
 
 /// Removes the services that have a provider.
 fn without(mut project: Project) -> Project {
-    let gone: BTreeSet<String> =
-        project.services.values().filter(|service| service.provider.is_some()).map(|one| one.name.clone()).into_set();
+    let gone: SortedSet<String> =
+        project.services.values().filter(|service| service.provider.is_some()).map(|one| one.name.clone()).collect();
     project.services.retain(|name, _| !gone.contains(name));
     for service in project.services.values_mut().chain(project.disabled_services.values_mut()) {
         service.depends_on.retain(|name, _| !gone.contains(name));

@@ -1,16 +1,13 @@
 //! `hoist compose ps`, `images`, `port`, `top`, `volumes`, `wait`: the state of a project.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use hoist_docker::dto::{
     container::{PortSummary, Top, Waited},
     image::Inspect,
     volume::VolumeList,
 };
 use hoist_proto::label::PROJECT;
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
 use hoist_toolbox::json;
+use hoist_toolbox::{Order, SortedMap, SortedSet};
 use serde_json::{Value, json};
 
 use super::{
@@ -49,7 +46,7 @@ pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> Outcome {
         found.retain(|container| project.services.contains_key(container.service()));
     }
     if ps.services_only {
-        let names: BTreeSet<&str> = found.iter().map(Container::service).into_set();
+        let names: SortedSet<&str> = found.iter().map(Container::service).collect();
         for name in names {
             context.printer.line(name)?;
         }
@@ -201,7 +198,7 @@ pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -
     let known = project::known(context, args)?;
     known.check_services(context, &flags.services).await?;
     let found = containers::list(context, &known.name, &flags.services, Which::All).await?;
-    let mut images: BTreeMap<String, Inspect> = BTreeMap::new();
+    let mut images: SortedMap<String, Inspect> = SortedMap::new();
     for container in &found {
         if !images.contains_key(&container.image_id) {
             let path = format!("/hoist/v1/containers/{}/image", path_segment(&container.id));
@@ -257,12 +254,12 @@ pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs)
     let found: VolumeList = context.client.get("/volumes").query("filters", filters).answer().await?;
     let mut volumes = found.volumes;
     if !flags.services.is_empty() {
-        let used: BTreeSet<String> = containers::list(context, &known.name, &flags.services, Which::All)
+        let used: SortedSet<String> = containers::list(context, &known.name, &flags.services, Which::All)
             .await?
             .into_iter()
             .flat_map(|container| container.mounts)
             .map(|mount| mount.name)
-            .into_set();
+            .collect();
         volumes.retain(|volume| used.contains(&volume.name));
     }
     if flags.quiet {

@@ -1,11 +1,10 @@
 //! `hoist compose pull` and `push`.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use hoist_compose::model::{Dependents, Project};
 use hoist_docker::dto::image::Progress;
-use hoist_toolbox::Gather;
-use hoist_toolbox::task;
+use hoist_toolbox::{SortedMap, SortedSet, task};
 use tokio::sync::Semaphore;
 
 use super::{
@@ -24,7 +23,7 @@ use crate::{
 /// `hoist compose pull`.
 pub async fn pull(context: &Context, args: &ProjectArgs, pull: &PullArgs) -> Outcome {
     let project = chosen(context, args, &pull.services, pull.include_deps)?;
-    let mut images = BTreeSet::new();
+    let mut images = SortedSet::new();
     for service in project.services.values() {
         let buildable = service.build.is_some();
         let never = matches!(service.pull_policy.as_deref(), Some("never" | "build"));
@@ -34,7 +33,7 @@ pub async fn pull(context: &Context, args: &ProjectArgs, pull: &PullArgs) -> Out
         images.insert(project.image_of(service));
     }
     if pull.policy == Some(PullPolicyChoice::Missing) {
-        let mut missing = BTreeSet::new();
+        let mut missing = SortedSet::new();
         for image in images {
             match context.client.get(format!("/images/{}/json", path_segment(&image))).done().await {
                 Ok(()) => {}
@@ -58,12 +57,12 @@ pub async fn pull(context: &Context, args: &ProjectArgs, pull: &PullArgs) -> Out
 /// `hoist compose push`.
 pub async fn push(context: &Context, args: &ProjectArgs, push: &PushArgs) -> Outcome {
     let project = chosen(context, args, &push.services, push.include_deps)?;
-    let images: BTreeSet<String> = project
+    let images: SortedSet<String> = project
         .services
         .values()
         .filter(|service| service.build.is_some())
         .map(|service| project.image_of(service))
-        .into_set();
+        .collect();
     if args.dry_run {
         for image in images {
             context.printer.line(format!("push image {image}"))?;
@@ -93,7 +92,7 @@ async fn transfer(
     args: &ProjectArgs,
     way: Way,
     quiet: bool,
-    images: BTreeSet<String>,
+    images: SortedSet<String>,
     go_on: bool,
 ) -> Outcome {
     let mode = if quiet { Mode::Quiet } else { args.progress.unwrap_or_default() };
@@ -166,7 +165,7 @@ async fn read(
     image: &str,
     to: &tokio::sync::mpsc::Sender<News>,
 ) -> Result<(), Failure> {
-    let mut layers: std::collections::BTreeMap<String, (u64, u64)> = std::collections::BTreeMap::new();
+    let mut layers: SortedMap<String, (u64, u64)> = SortedMap::new();
     let mut lines = request.lines().await?;
     while let Some(line) = lines.next::<Progress>().await? {
         if let Some(error) = line.error {

@@ -1,12 +1,11 @@
 //! `hoist up`: starts a project, in the background or with its output until Ctrl-C.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use hoist_compose::model::{Dependents, Project};
 use hoist_manager::control::{own_paths, read_files};
 use hoist_proto::spec::{Plan, ServiceReady, UpOptions, UpRequest};
-use hoist_toolbox::Gather;
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 
 use super::{
     api_socket,
@@ -126,7 +125,7 @@ pub async fn scale(context: &Context, args: &ProjectArgs, scale: &ScaleArgs) -> 
         services,
         no_deps: scale.no_deps,
         no_recreate: true,
-        scale: scale.scale.iter().cloned().into_map(),
+        scale: scale.scale.iter().cloned().collect(),
         ..UpOptions::default()
     };
     if args.dry_run {
@@ -191,9 +190,9 @@ pub async fn request(context: &Context, project: &Project, options: UpOptions) -
 }
 
 /// Returns the user's credentials for the registries of the project's images.
-fn credentials_of(context: &Context, project: &Project) -> Result<BTreeMap<String, String>, Failure> {
-    let mut by_registry: BTreeMap<String, Option<String>> = BTreeMap::new();
-    let mut by_image = BTreeMap::new();
+fn credentials_of(context: &Context, project: &Project) -> Result<SortedMap<String, String>, Failure> {
+    let mut by_registry: SortedMap<String, Option<String>> = SortedMap::new();
+    let mut by_image = SortedMap::new();
     for service in project.services.values() {
         let steps = service.pre_start.iter().filter_map(|step| step.image.clone());
         for image in steps.chain([project.image_of(service)]) {
@@ -223,7 +222,7 @@ async fn plan(context: &Context, args: &ProjectArgs, project: &Project, options:
 }
 
 fn make_options(args: &ProjectArgs, make: &MakeArgs, project: &Project) -> Result<UpOptions, Failure> {
-    let scale: BTreeMap<String, u32> = make.scale.iter().cloned().into_map();
+    let scale: SortedMap<String, u32> = make.scale.iter().cloned().collect();
     check_names(project, &scale.keys().cloned().collect::<Vec<_>>())?;
     Ok(UpOptions {
         force_recreate: make.force_recreate,

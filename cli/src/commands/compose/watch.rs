@@ -4,7 +4,6 @@
 //! and without raising limits, and it combines changes that happen at the same time.
 
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -15,8 +14,7 @@ use hoist_build::{
 };
 use hoist_compose::model::{Hook, Project, Service, Watch, WatchAction};
 use hoist_proto::spec::UpOptions;
-use hoist_toolbox::Gather;
-use hoist_toolbox::task;
+use hoist_toolbox::{SortedMap, task};
 
 use super::{
     args::{MakeArgs, ProjectArgs, WatchArgs},
@@ -38,7 +36,7 @@ use crate::{
 const PACE: Duration = Duration::from_millis(500);
 
 /// The state of each file: kind and size, modification time, and mode.
-type Seen = BTreeMap<String, (String, i64, u32)>;
+type Seen = SortedMap<String, (String, i64, u32)>;
 
 /// A rule with the files that it last found.
 struct Rule<'p> {
@@ -182,7 +180,7 @@ fn look(root: &Path, filter: &Filter) -> Result<Seen, Failure> {
         let wanted = in_build && (include.is_empty() || include.is_ignored(&entry.path));
         wanted.then_some((entry.path, (kind, entry.modified, entry.mode)))
     });
-    Ok(files.into_map())
+    Ok(files.collect())
 }
 
 /// Returns the paths that are new or changed, and those that were removed.

@@ -1,12 +1,11 @@
 //! `hoist job cron …`, and `hoist job submit --cron`
 
-use std::collections::BTreeMap;
-
 use hoist_proto::{
     clock::Timestamp,
     spec::{Cron, CronSpec, JobRequest},
     unit,
 };
+use hoist_toolbox::SortedMap;
 
 use super::ls::whole_seconds;
 use crate::{
@@ -83,7 +82,7 @@ async fn change(cx: &Context, names: &[String], verb: &str) -> Outcome {
 }
 
 async fn ls(cx: &Context, args: CronLsArgs) -> Outcome {
-    let crons: BTreeMap<String, Cron> = cx.client.get("/hoist/v1/crons").read().await?;
+    let crons: SortedMap<String, Cron> = cx.client.get("/hoist/v1/crons").read().await?;
     let now = Timestamp::now();
     let rows = crons.iter().map(|(name, cron)| row(name, cron, now)).collect();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;

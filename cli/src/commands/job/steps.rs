@@ -4,7 +4,9 @@
 //! variables that it assigns, and those of the submitting shell. Whatever this misses or gets wrong, `srun` refuses
 //! inside the job.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
+
+use hoist_toolbox::SortedMap;
 
 use super::sbatch::Sbatch;
 use crate::spec::Surroundings;
@@ -74,7 +76,7 @@ pub fn adopt(text: &str, has_image: bool, slurm: &mut Sbatch, around: &Surroundi
 struct Shell<'a> {
     around: &'a Surroundings,
     /// `None` for a value that is only known when the script runs.
-    assigned: BTreeMap<String, Option<String>>,
+    assigned: SortedMap<String, Option<String>>,
     used_home: bool,
 }
 

@@ -1,10 +1,8 @@
 //! Follows the output of all tasks of a job, with the task's rank in front of each line.
 
-use std::collections::BTreeMap;
-
 use bytes::BytesMut;
 use hoist_proto::spec::Task;
-use hoist_toolbox::task::InSet;
+use hoist_toolbox::{SortedMap, task::InSet};
 use http_body_util::BodyExt;
 use tokio::{sync::mpsc, task::JoinSet};
 
@@ -35,7 +33,7 @@ struct Said {
 pub async fn follow_all(cx: &Context, job: &str, options: &Options) -> Result<(), Failure> {
     let (to, mut from) = mpsc::channel::<Said>(256);
     let mut readers: JoinSet<Result<(), Failure>> = JoinSet::new();
-    let mut labels: BTreeMap<String, String> = BTreeMap::new();
+    let mut labels: SortedMap<String, String> = SortedMap::new();
     let mut complete = false;
     loop {
         if !complete {

@@ -1,8 +1,7 @@
 //! `hoist usage`
 
-use std::collections::BTreeMap;
-
 use hoist_proto::spec::{DeviceUse, UsageRow};
+use hoist_toolbox::SortedMap;
 
 use crate::{
     Context, Exit, Outcome,
@@ -46,7 +45,7 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> Outcome {
         }
     }
     let rows: Vec<UsageRow> = cx.client.get("/hoist/v1/usage").read().await?;
-    let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
+    let mut sums: SortedMap<String, Sum> = SortedMap::new();
     let within = |row: &&UsageRow| {
         args.since.as_ref().is_none_or(|since| row.day >= *since) && args.until.as_ref().is_none_or(|u| row.day <= *u)
     };

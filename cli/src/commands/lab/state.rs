@@ -1,14 +1,13 @@
 //! A lab's definition, which is stored in a file next to its machines' data.
 
 use std::{
-    collections::BTreeSet,
     net::IpAddr,
     path::{Path, PathBuf},
 };
 
 use hoist_network::lab::Lab;
-use hoist_toolbox::Order;
 use hoist_toolbox::json;
+use hoist_toolbox::{Order, SortedSet};
 use hoist_toolbox::{Replace, instance::instance};
 use serde::{Deserialize, Serialize};
 
@@ -116,12 +115,12 @@ pub struct Record {
     pub gateway: IpAddr,
     pub nodes: Vec<Node>,
     /// The interrupted directions: the sender, and the machine that does not receive its packets.
-    pub cuts: BTreeSet<(String, String)>,
+    pub cuts: SortedSet<(String, String)>,
 }
 
 impl Record {
     pub fn new(subnet: &str, gateway: IpAddr, nodes: Vec<Node>) -> Self {
-        Self { version: VERSION, subnet: subnet.to_owned(), gateway, nodes, cuts: BTreeSet::new() }
+        Self { version: VERSION, subnet: subnet.to_owned(), gateway, nodes, cuts: SortedSet::new() }
     }
 }
 

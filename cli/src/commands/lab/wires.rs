@@ -1,10 +1,10 @@
 //! `hoist lab cut`, `heal` and `slow`
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::net::IpAddr;
 
 use hoist_network::lab::Shape;
 use hoist_proto::unit;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 
 use super::{
     failed,
@@ -16,11 +16,11 @@ use crate::{
 };
 
 pub fn cut(args: &CutArgs, mut state: State) -> Result<(), Failure> {
-    let inside: BTreeSet<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).into_set();
-    let outside: BTreeSet<String> = if args.from.is_empty() {
-        state.record.nodes.iter().map(|node| node.name.clone()).filter(|name| !inside.contains(name)).into_set()
+    let inside: SortedSet<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect();
+    let outside: SortedSet<String> = if args.from.is_empty() {
+        state.record.nodes.iter().map(|node| node.name.clone()).filter(|name| !inside.contains(name)).collect()
     } else {
-        state.named(&args.from)?.iter().map(|node| node.name.clone()).into_set()
+        state.named(&args.from)?.iter().map(|node| node.name.clone()).collect()
     };
     if let Some(both) = inside.intersection(&outside).next() {
         return Err(Failure::usage(format!("{both} cannot be cut off from itself")));
@@ -39,10 +39,10 @@ pub fn cut(args: &CutArgs, mut state: State) -> Result<(), Failure> {
 }
 
 pub fn heal(args: &HealArgs, mut state: State) -> Result<(), Failure> {
-    let nodes: BTreeSet<String> = if args.nodes.is_empty() {
-        state.record.nodes.iter().map(|node| node.name.clone()).into_set()
+    let nodes: SortedSet<String> = if args.nodes.is_empty() {
+        state.record.nodes.iter().map(|node| node.name.clone()).collect()
     } else {
-        state.named(&args.nodes)?.iter().map(|node| node.name.clone()).into_set()
+        state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect()
     };
     state.record.cuts.retain(|(from, to)| !nodes.contains(from) && !nodes.contains(to));
     for node in state.record.nodes.iter_mut().filter(|node| nodes.contains(&node.name) && !node.slow.is_empty()) {

@@ -5,9 +5,9 @@ use std::{io::ErrorKind, path::PathBuf};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hoist_image::{AnyManifest, Descriptor, Index, Manifest, Reference, RemoteManifest, media_type};
-use hoist_toolbox::Order;
 use hoist_toolbox::Replace;
 use hoist_toolbox::json;
+use hoist_toolbox::{Order, SortedMap};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -141,7 +141,7 @@ pub fn index(images: &[Kept]) -> Index {
         schema_version: 2,
         media_type: Some(kind.to_owned()),
         manifests: images.iter().map(|image| image.descriptor.clone()).collect(),
-        annotations: std::collections::BTreeMap::new(),
+        annotations: SortedMap::new(),
     }
 }
 

@@ -1,8 +1,9 @@
 //! `hoist network create`
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::net::IpAddr;
 
 use hoist_docker::dto::network::Created;
+use hoist_toolbox::SortedMap;
 use serde_json::{Value, json};
 
 use crate::{
@@ -73,7 +74,7 @@ fn pools(args: &CreateArgs) -> Result<Vec<Value>, SpecError> {
         let text = gateway.to_string();
         place("gateway", &text, &mut pools, *gateway, "Gateway", json!(text))?;
     }
-    let auxiliary: BTreeMap<String, String> = key_values("aux-address", &args.aux_addresses, '=')?;
+    let auxiliary: SortedMap<String, String> = key_values("aux-address", &args.aux_addresses, '=')?;
     for (name, address) in auxiliary {
         let ip: IpAddr = address.parse().map_err(|_| SpecError::value("aux-address", &address, "not an IP address"))?;
         let (_, pool) = pools

@@ -15,11 +15,8 @@ pub mod rollback;
 pub mod scale;
 pub mod update;
 
-use std::collections::BTreeMap;
-
 use hoist_docker::dto::{file::File, service as dto};
-use hoist_toolbox::Gather;
-use hoist_toolbox::suggest;
+use hoist_toolbox::{SortedMap, suggest};
 use serde_json::json;
 
 use crate::{Context, client::path_segment, failure::Failure, spec};
@@ -62,10 +59,10 @@ async fn files(cx: &Context, secrets: bool, configs: bool) -> Result<spec::servi
 }
 
 /// Returns the names of nodes by ID; empty if the nodes cannot be listed.
-pub async fn node_names(cx: &Context) -> BTreeMap<String, String> {
+pub async fn node_names(cx: &Context) -> SortedMap<String, String> {
     let nodes = cx.client.get("/nodes").read::<Vec<serde_json::Value>>().await.unwrap_or_default();
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    nodes.iter().map(|node| (text(&node["ID"]), text(&node["Description"]["Hostname"]))).into_map()
+    nodes.iter().map(|node| (text(&node["ID"]), text(&node["Description"]["Hostname"]))).collect()
 }
 
 /// Replaces a service's definition, unless it has changed since it was read.

@@ -1,13 +1,13 @@
 //! `service inspect --pretty`: shows a service in a readable format.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use hoist_docker::dto::{
     host_config::Ulimit,
     service::{self as dto, FileTarget},
 };
 use hoist_proto::unit;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 use jiff::Timestamp;
 
 use super::ls;
@@ -85,7 +85,7 @@ impl Text {
         }
     }
 
-    fn pairs(&mut self, head: &str, pairs: &BTreeMap<String, String>) {
+    fn pairs(&mut self, head: &str, pairs: &SortedMap<String, String>) {
         if !pairs.is_empty() {
             self.line(format!("{head}:"));
             pairs.iter().for_each(|(key, value)| self.line(format!("  {key}: {value}")));
@@ -157,7 +157,7 @@ fn container_spec(out: &mut Text, spec: &dto::ContainerSpec) {
     out.words("CapDrop", &spec.capability_drop);
     out.pairs(" SysCtls", &spec.sysctls);
     let limit = |limit: &Ulimit| (limit.name.clone(), format!("{}:{}", limit.soft, limit.hard));
-    out.pairs(" Ulimits", &spec.ulimits.iter().map(limit).into_map());
+    out.pairs(" Ulimits", &spec.ulimits.iter().map(limit).collect());
     if let Some(check) = &spec.healthcheck {
         out.words("Healthcheck", &check.test);
         let times = [

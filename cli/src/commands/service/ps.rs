@@ -1,10 +1,8 @@
 //! `hoist service ps`
 
-use std::collections::BTreeMap;
-
 use hoist_docker::dto::{service as dto, task::Task};
-use hoist_toolbox::Order;
 use hoist_toolbox::json;
+use hoist_toolbox::{Order, SortedMap};
 use jiff::Timestamp;
 use serde_json::json;
 
@@ -53,16 +51,16 @@ pub async fn run(cx: &Context, args: PsArgs) -> Outcome {
 }
 
 /// Returns the filters of `--filter`.
-pub fn own_filters(list: &TaskList) -> Result<BTreeMap<String, Vec<String>>, Failure> {
+pub fn own_filters(list: &TaskList) -> Result<SortedMap<String, Vec<String>>, Failure> {
     let filter = client::filters(&list.filters)?.unwrap_or_else(|| "{}".to_owned());
     Ok(json::from_str(&filter)?)
 }
 
 /// Shows the tasks that match the filters; returns their number.
-pub async fn show(cx: &Context, filter: &BTreeMap<String, Vec<String>>, list: &TaskList) -> Result<usize, Failure> {
+pub async fn show(cx: &Context, filter: &SortedMap<String, Vec<String>>, list: &TaskList) -> Result<usize, Failure> {
     let mut tasks: Vec<Task> = cx.client.get("/tasks").query("filters", json!(filter).to_string()).answer().await?;
     let services: Vec<dto::Service> = cx.client.get("/services").answer().await?;
-    let nodes = if list.no_resolve { BTreeMap::new() } else { node_names(cx).await };
+    let nodes = if list.no_resolve { SortedMap::new() } else { node_names(cx).await };
     let service_name = |id: &str| match services.iter().find(|service| service.id == id) {
         Some(service) if !list.no_resolve => service.spec.name.clone(),
         _ => id.to_owned(),

@@ -1,9 +1,7 @@
 //! `hoist stack deploy`
 
-use std::collections::BTreeMap;
-
 use hoist_proto::spec::{PlanAction, ProjectEvent, UpOptions};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use super::{project_args, services_of};
 use crate::{
@@ -19,14 +17,14 @@ pub async fn run(cx: &Context, args: DeployArgs) -> Outcome {
     let project_args = project_args(&args.compose_files, Some(&args.stack), args.quiet);
     let mut project = compose::load(cx, &project_args)?;
     if args.resolve_image != Resolve::Never {
-        let before: BTreeMap<String, String> = services_of(cx, &args.stack)
+        let before: SortedMap<String, String> = services_of(cx, &args.stack)
             .await?
             .into_iter()
             .map(|service| {
                 let image = service.spec.task_template.container_spec.map(|container| container.image);
                 (service.spec.name, image.unwrap_or_default())
             })
-            .into_map();
+            .collect();
         for (name, service) in &mut project.services {
             // Images that are built locally are not in a registry.
             let Some(named) = service.image.as_mut().filter(|_| service.build.is_none()) else { continue };
@@ -62,7 +60,7 @@ async fn detached(cx: &Context, project: &hoist_compose::model::Project, options
                 if quiet {
                     return Ok(Exit::OK);
                 }
-                let mut services: BTreeMap<String, PlanAction> = BTreeMap::new();
+                let mut services: SortedMap<String, PlanAction> = SortedMap::new();
                 for step in steps {
                     match (step.service, step.action) {
                         (_, PlanAction::Keep) => {}

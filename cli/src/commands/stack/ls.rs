@@ -1,6 +1,6 @@
 //! `hoist stack ls`
 
-use std::collections::BTreeMap;
+use hoist_toolbox::SortedMap;
 
 use super::NAMESPACE;
 use crate::{
@@ -21,7 +21,7 @@ const LIST: List<'_> = List {
 /// Lists stacks.
 pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     let services = services_ls::list(cx, filters(&[format!("label={NAMESPACE}")])?).await?;
-    let mut stacks: BTreeMap<String, usize> = BTreeMap::new();
+    let mut stacks: SortedMap<String, usize> = SortedMap::new();
     for service in services {
         if let Some(stack) = service.spec.labels.get(NAMESPACE) {
             *stacks.entry(stack.clone()).or_default() += 1;

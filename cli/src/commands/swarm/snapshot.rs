@@ -1,14 +1,13 @@
 //! `hoist swarm snapshot save` and `hoist swarm snapshot restore`
 
 use std::{
-    collections::BTreeMap,
     io::{self, BufRead, IsTerminal},
     path::Path,
 };
 
 use hoist_docker::dto::{service::Service, swarm::SNAPSHOT_KEY as KEY};
 use hoist_link::UnlockKey;
-use hoist_toolbox::Replace;
+use hoist_toolbox::{Replace, SortedMap};
 use serde_json::Value;
 
 use crate::Context;
@@ -62,9 +61,9 @@ enum Found {
 }
 
 /// Returns the origin of each service's image.
-async fn images(cx: &Context) -> Result<BTreeMap<String, Found>, Failure> {
+async fn images(cx: &Context) -> Result<SortedMap<String, Found>, Failure> {
     let services: Vec<Service> = cx.client.get("/services").answer().await?;
-    let mut images = BTreeMap::new();
+    let mut images = SortedMap::new();
     for service in services {
         let Some(name) = service.spec.task_template.container_spec.map(|container| container.image) else { continue };
         if images.contains_key(&name) {

@@ -1,12 +1,10 @@
 //! Parses the values of individual flags.
 
-use std::collections::BTreeMap;
-
 use hoist_docker::dto::service::{
     DiscreteResource, FileTarget, GenericResource, NetworkTarget, PortConfig, Preference, Spread,
 };
 use hoist_proto::unit;
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use crate::spec::SpecError;
 
@@ -28,16 +26,16 @@ pub fn cpus(flag: &'static str, text: &str) -> Result<i64, SpecError> {
 }
 
 /// Parses `key=value,…`. A single value without a key gets the key `""`.
-fn fields<'a>(flag: &'static str, text: &'a str) -> Result<BTreeMap<String, &'a str>, SpecError> {
+fn fields<'a>(flag: &'static str, text: &'a str) -> Result<SortedMap<String, &'a str>, SpecError> {
     if !text.contains('=') {
-        return Ok(BTreeMap::from([(String::new(), text)]));
+        return Ok(SortedMap::from([(String::new(), text)]));
     }
     text.split(',')
         .map(|field| match field.split_once('=') {
             Some((key, value)) => Ok((key.trim().to_lowercase(), value.trim())),
             None => Err(SpecError::value(flag, text, format!("{field:?} is not KEY=VALUE"))),
         })
-        .try_into_map()
+        .collect()
 }
 
 /// Parses `[PUBLISHED[-LAST]:]TARGET[-LAST][/PROTOCOL]` or `published=…,target=…,protocol=…,mode=…`.

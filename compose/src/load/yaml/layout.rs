@@ -4,10 +4,9 @@
 //! many files have a closing bracket directly below its key. Such lines are indented further, and the text is parsed
 //! again. White space has no meaning there, and positions are reported as in the original file.
 
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::borrow::Cow;
+
+use hoist_toolbox::{SortedMap, SortedSet};
 
 /// The maximum number of bytes that may be parsed again because of such lines.
 const MAX_PARSED_AGAIN: usize = 256 << 20;
@@ -16,15 +15,15 @@ const MAX_PARSED_AGAIN: usize = 256 << 20;
 pub(super) struct Layout<'a> {
     text: Cow<'a, str>,
     /// How many columns were added to each line, counted from 1.
-    added: BTreeMap<usize, usize>,
+    added: SortedMap<usize, usize>,
     /// The brackets whose lines have been indented, by line and written column.
-    indented: BTreeSet<(usize, usize)>,
+    indented: SortedSet<(usize, usize)>,
     parsed_again: usize,
 }
 
 impl<'a> Layout<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        Layout { text: Cow::Borrowed(text), added: BTreeMap::new(), indented: BTreeSet::new(), parsed_again: 0 }
+        Layout { text: Cow::Borrowed(text), added: SortedMap::new(), indented: SortedSet::new(), parsed_again: 0 }
     }
 
     pub(super) fn text(&self) -> &str {

@@ -2,7 +2,7 @@
 
 use hoist_compose::model::{self, Project, Service};
 use hoist_proto::spec::{ContainerSpec, Healthcheck, Hook, Logging, PullPolicy, RestartPolicy, Ulimit};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use super::{Inputs, Problems, mounts, network, resources, security};
 
@@ -77,8 +77,8 @@ pub(super) fn container(
     }
 }
 
-pub(super) fn pairs(map: &model::Map<String>) -> std::collections::BTreeMap<String, String> {
-    map.iter().map(|(key, value)| (key.clone(), value.clone())).into_map()
+pub(super) fn pairs(map: &model::Map<String>) -> SortedMap<String, String> {
+    map.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 /// Returns the variables as `KEY=value`. A key without a value removes the image's variable.

@@ -13,15 +13,12 @@ mod resources;
 mod security;
 mod unsupported;
 
-use std::collections::BTreeMap;
-
 use hoist_compose::model::{Project, Service};
 use hoist_proto::{
     label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE},
     spec::{ComposeOrigin, Dependency, DependencyCondition, NetworkSpec, ServiceSpec, TaskSpec, VolumeSpec},
 };
-use hoist_toolbox::Gather;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedMap};
 
 use crate::hash::digest;
 
@@ -69,7 +66,7 @@ pub(crate) struct DesiredFile {
     pub(crate) name: String,
     pub(crate) secret: bool,
     pub(crate) external: bool,
-    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) labels: SortedMap<String, String>,
     pub(crate) data: Vec<u8>,
 }
 
@@ -77,7 +74,7 @@ pub(crate) struct DesiredFile {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Inputs {
     /// The contents of the files that the project names, or the reasons why they cannot be read.
-    pub(crate) files: BTreeMap<String, Result<Vec<u8>, String>>,
+    pub(crate) files: SortedMap<String, Result<Vec<u8>, String>>,
     /// The images that services would build and that already exist.
     pub(crate) built: Vec<String>,
 }
@@ -261,8 +258,8 @@ pub(crate) fn resource_labels(
     key: &str,
     own: impl Iterator<Item = (String, String)>,
     definition: &impl serde::Serialize,
-) -> BTreeMap<String, String> {
-    let mut labels: BTreeMap<String, String> = own.into_map();
+) -> SortedMap<String, String> {
+    let mut labels: SortedMap<String, String> = own.collect();
     labels.insert(PROJECT.into(), project.to_owned());
     labels.insert(format!("com.docker.compose.{kind}"), key.to_owned());
     labels.insert(VERSION.into(), env!("CARGO_PKG_VERSION").into());

@@ -2,7 +2,7 @@
 
 use hoist_compose::model::{self, Project, Service};
 use hoist_proto::spec::{IpamPool, IpamSpec, NetworkAttachment, NetworkMode, NetworkSpec, PortSpec, PublishMode};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use super::{DesiredResource, Problems, container::pairs, resource_labels, security::first_container};
 
@@ -35,7 +35,7 @@ pub(super) fn network(
             .aux_addresses
             .iter()
             .filter_map(|(name, text)| Some((name.clone(), address(&Some(text.clone()), "auxiliary address")?)))
-            .into_map();
+            .collect::<SortedMap<_, _>>();
         pools.push(IpamPool { subnet: pool.subnet.clone(), ip_range: pool.ip_range.clone(), gateway, aux_addresses });
     }
     let own = network.labels.iter().map(|(key, value)| (key.clone(), value.clone()));

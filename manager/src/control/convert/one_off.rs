@@ -1,13 +1,11 @@
 //! Creates a container beside a service's tasks, for `compose run`.
 
-use std::collections::BTreeMap;
-
 use hoist_compose::model::{Dependents, Project};
 use hoist_proto::{
     label,
     spec::{ContainerSpec, FileContent, NetworkSpec, RestartPolicy, VolumeSpec},
 };
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 
 use super::{Inputs, convert, needed_files};
 
@@ -35,12 +33,12 @@ pub fn one_off(
 ) -> Result<OneOff, Vec<String>> {
     let names = [service.to_owned()];
     let project = project.clone().with_services(&names, Dependents::Alone).map_err(|error| vec![error.to_string()])?;
-    let files = needed_files(&project).into_iter().map(|path| (path.clone(), read(&path))).into_map();
+    let files = needed_files(&project).into_iter().map(|path| (path.clone(), read(&path))).collect::<SortedMap<_, _>>();
     // Assume that all built images exist; the engine reports those that do not.
     let built = project.services.values().map(|service| project.image_of(service)).collect();
     let desired = convert(&project, &names, &Inputs { files, built })?;
-    let bytes: BTreeMap<&str, (&[u8], bool)> =
-        desired.files.iter().map(|file| (file.reference.as_str(), (file.data.as_slice(), file.external))).into_map();
+    let bytes: SortedMap<&str, (&[u8], bool)> =
+        desired.files.iter().map(|file| (file.reference.as_str(), (file.data.as_slice(), file.external))).collect();
     let Some(found) = desired.services.iter().find(|one| one.key == service) else {
         return Err(vec![format!("no such service: {service}")]);
     };

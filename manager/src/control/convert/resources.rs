@@ -2,7 +2,6 @@
 
 use hoist_compose::model::{self, Service};
 use hoist_proto::spec::{DeviceMapping, DeviceRequest, Resources};
-use hoist_toolbox::Gather;
 
 pub(super) fn resources(service: &Service) -> Resources {
     let blkio = service.blkio_config.clone().unwrap_or_default();
@@ -84,7 +83,7 @@ fn request(asked: &model::DeviceRequest) -> DeviceRequest {
         count,
         device_ids: asked.device_ids.clone(),
         capabilities: if asked.capabilities.is_empty() { Vec::new() } else { vec![asked.capabilities.clone()] },
-        options: asked.options.iter().map(|(key, value)| (key.clone(), value.clone())).into_map(),
+        options: asked.options.iter().map(|(key, value)| (key.clone(), value.clone())).collect(),
     }
 }
 

@@ -8,7 +8,6 @@ use hoist_proto::spec::{
     ContainerSpec, FileContent, JobRequest, Mount, MountKind, NamespaceMode, NetworkMode, Resources, RunAs,
     SeccompChoice, Security,
 };
-use hoist_toolbox::Gather;
 
 use crate::control::ControlError;
 
@@ -71,7 +70,7 @@ fn container(given: ContainerSpec, run_as: RunAs) -> Result<ContainerSpec, Contr
         user: Some(format!("{}:{}", run_as.uid, run_as.gid)),
         hostname: given.hostname,
         domainname: given.domainname,
-        labels: given.labels.into_iter().filter(|(name, _)| !is_reserved(name)).into_map(),
+        labels: given.labels.into_iter().filter(|(name, _)| !is_reserved(name)).collect(),
         tty: given.tty,
         open_stdin: given.open_stdin,
         stdin_once: given.stdin_once,

@@ -1,13 +1,13 @@
 //! `down`: containers in reverse order of dependency, then networks, and volumes when asked.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use hoist_proto::{
     id::ServiceId,
     spec::{ClusterNetwork, ClusterVolume, DownOptions, ImageRemoval, Lifecycle, NodeState, ProjectEvent, Service},
 };
 use hoist_store::{Index, Tx};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Order, SortedSet};
 use tokio::sync::mpsc;
 
 use super::lifecycle::chosen;
@@ -23,7 +23,7 @@ const ACKNOWLEDGED: Duration = Duration::from_secs(30);
 /// The objects that a `down` is removing.
 #[derive(Debug, Default)]
 struct Going {
-    services: BTreeSet<ServiceId>,
+    services: SortedSet<ServiceId>,
     /// `Network NAME`, `Volume NAME`: the removals that agents will report.
     resources: Vec<String>,
     images: Vec<String>,

@@ -1,6 +1,6 @@
 //! `stop`, `start`, `scale` and `rm`: changes to services that exist.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use hoist_proto::{
     id::ServiceId,
@@ -10,7 +10,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Index, Tables, Tx};
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 use tokio::sync::mpsc;
 
 use crate::control::{
@@ -96,7 +96,7 @@ impl Control {
                 Ok::<_, ControlError>(services)
             })
             .await?;
-        let ids: BTreeSet<ServiceId> = services.iter().map(|service| service.id.clone()).into_set();
+        let ids: SortedSet<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
         watcher.know(ids.clone());
         watcher.until(|tables, _| all_stopped(tables, &ids)).await
     }
@@ -182,7 +182,7 @@ impl Control {
             .store
             .update(|tx| {
                 let services = chosen(tx, name, &options.services)?;
-                let (mut going, mut running) = (BTreeSet::new(), Vec::new());
+                let (mut going, mut running) = (SortedSet::new(), Vec::new());
                 for service in services {
                     let stopped = tx.tasks_of(&service.id).all(|task| task.status.state.is_final());
                     if !stopped && !options.stop {

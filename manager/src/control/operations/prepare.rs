@@ -1,17 +1,13 @@
 //! Reads and fetches everything that a project's plan needs.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-};
+use std::path::Path;
 
 use futures_util::future::join_all;
 use hoist_compose::model::{Dependents, MountKind, Project};
 use hoist_proto::spec::{
     GivenFile, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, UpOptions, UpRequest,
 };
-use hoist_toolbox::Gather;
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, SortedSet, json};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::control::{
@@ -25,7 +21,7 @@ pub(super) struct Prepared {
     pub(super) desired: Desired,
     pub(super) options: UpOptions,
     pub(super) known: Known,
-    credentials: BTreeMap<String, String>,
+    credentials: SortedMap<String, String>,
 }
 
 /// Maximum size of a secret or config, in bytes.
@@ -97,11 +93,11 @@ impl Control {
     }
 
     /// Returns the external networks and volumes that are not on this machine; `None` when that cannot be determined.
-    async fn missing(&self, desired: &Desired) -> Option<BTreeSet<(ResourceKind, String)>> {
+    async fn missing(&self, desired: &Desired) -> Option<SortedSet<(ResourceKind, String)>> {
         let networks = desired.networks.iter().filter(|one| one.external).map(|one| &one.spec.name);
         let volumes = desired.volumes.iter().filter(|one| one.external).map(|one| &one.spec.name);
         let all = networks.map(|name| (ResourceKind::Network, name));
-        let mut missing = BTreeSet::new();
+        let mut missing = SortedSet::new();
         for (kind, name) in all.chain(volumes.map(|name| (ResourceKind::Volume, name))) {
             if !self.inner.images.has(kind, name).await? {
                 missing.insert((kind, name.clone()));
@@ -123,11 +119,11 @@ impl Control {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), ControlError> {
         let planned = self.preview(prepared)?;
-        let mut wanted: BTreeMap<(String, Option<String>), PullPolicy> = BTreeMap::new();
+        let mut wanted: SortedMap<(String, Option<String>), PullPolicy> = SortedMap::new();
         let makes =
             |step: &&PlanStep| matches!(step.action, PlanAction::Create | PlanAction::Recreate | PlanAction::Start);
         let steps = planned.plan.steps.iter().filter(makes);
-        let made: BTreeSet<&str> = steps.filter_map(|step| step.service.as_deref()).into_set();
+        let made: SortedSet<&str> = steps.filter_map(|step| step.service.as_deref()).collect();
         for service in &prepared.desired.services {
             let container = &service.spec.task.container;
             let policy = prepared.options.pull.unwrap_or(container.pull);
@@ -165,8 +161,8 @@ impl Control {
 
 /// Reads the files whose bytes a project needs, for [`UpRequest::files`].
 #[hoist_toolbox::boxed]
-pub async fn read_files(project: &Project) -> BTreeMap<String, GivenFile> {
-    let mut files = BTreeMap::new();
+pub async fn read_files(project: &Project) -> SortedMap<String, GivenFile> {
+    let mut files = SortedMap::new();
     for path in needed_files(project) {
         let given = read(&path).await.map_or_else(GivenFile::Unreadable, GivenFile::Bytes);
         files.insert(path, given);

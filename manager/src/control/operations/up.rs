@@ -4,7 +4,7 @@ use hoist_proto::{
     id::ServiceId,
     spec::{Plan, ProjectEvent, UpRequest},
 };
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedSet;
 use tokio::sync::mpsc;
 
 use crate::control::{
@@ -46,7 +46,7 @@ impl Control {
                 Ok::<_, ControlError>(planned)
             })
             .await?;
-        let removed = planned.removed.iter().cloned().into_set();
+        let removed = planned.removed.iter().cloned().collect::<SortedSet<_>>();
         watcher.know(planned.services.iter().chain(&planned.removed).cloned());
         watcher.know_resources(name);
         for message in planned.plan.warnings.clone() {

@@ -1,12 +1,11 @@
 //! Networks and volumes.
 
-use std::collections::BTreeMap;
-
 use hoist_proto::{
     id::{NetworkId, VolumeId},
     label::CONFIG_HASH,
     spec::{ClusterNetwork, ClusterVolume, Meta, NetworkSpec, OVERLAY, PlanAction, ResourceKind},
 };
+use hoist_toolbox::SortedMap;
 
 use hoist_store::Tables;
 
@@ -14,8 +13,8 @@ use super::Planner;
 use crate::control::ControlError;
 
 /// Plans the networks; returns the record's id for each key.
-pub(super) fn networks(planner: &mut Planner<'_>) -> Result<BTreeMap<String, NetworkId>, ControlError> {
-    let mut ids = BTreeMap::new();
+pub(super) fn networks(planner: &mut Planner<'_>) -> Result<SortedMap<String, NetworkId>, ControlError> {
+    let mut ids = SortedMap::new();
     let desired = planner.desired;
     for wanted in &desired.networks {
         let name = &wanted.spec.name;
@@ -142,8 +141,8 @@ fn is_template(name: &str) -> bool {
 }
 
 /// Plans the volumes. A volume whose definition changed is kept: its data is worth more.
-pub(super) fn volumes(planner: &mut Planner<'_>) -> Result<BTreeMap<String, VolumeId>, ControlError> {
-    let mut ids = BTreeMap::new();
+pub(super) fn volumes(planner: &mut Planner<'_>) -> Result<SortedMap<String, VolumeId>, ControlError> {
+    let mut ids = SortedMap::new();
     let desired = planner.desired;
     for wanted in &desired.volumes {
         let name = &wanted.spec.name;

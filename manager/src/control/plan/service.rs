@@ -1,7 +1,5 @@
 //! Services: those to create, update, scale or stop, and those that are up to date.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use hoist_proto::{
     id::{NetworkId, ServiceId, VolumeId},
     spec::{
@@ -9,6 +7,7 @@ use hoist_proto::{
         ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
     },
 };
+use hoist_toolbox::{SortedMap, SortedSet};
 
 use super::{Planner, containers::Containers};
 use crate::{
@@ -19,12 +18,12 @@ use crate::{
 /// Plans every service, dependencies first.
 pub(super) fn plan(
     planner: &mut Planner<'_>,
-    networks: &BTreeMap<String, NetworkId>,
-    volumes: &BTreeMap<String, VolumeId>,
-    files: &BTreeMap<String, String>,
+    networks: &SortedMap<String, NetworkId>,
+    volumes: &SortedMap<String, VolumeId>,
+    files: &SortedMap<String, String>,
 ) -> Result<(), ControlError> {
-    let mut hashes: BTreeMap<String, String> = BTreeMap::new();
-    let mut renewed: BTreeSet<String> = BTreeSet::new();
+    let mut hashes: SortedMap<String, String> = SortedMap::new();
+    let mut renewed: SortedSet<String> = SortedSet::new();
     let desired = planner.desired;
     let scaled = |wanted: &DesiredService| {
         let mut spec = wanted.spec.clone();
@@ -85,8 +84,8 @@ fn bind(
     planner: &Planner<'_>,
     wanted: &DesiredService,
     spec: &mut ServiceSpec,
-    files: &BTreeMap<String, String>,
-    hashes: &BTreeMap<String, String>,
+    files: &SortedMap<String, String>,
+    hashes: &SortedMap<String, String>,
 ) {
     let mut bound = Vec::new();
     for file in &mut spec.task.container.files {
@@ -192,7 +191,7 @@ fn recreate_cause(
     wanted: &DesiredService,
     there: &Service,
     spec: &mut ServiceSpec,
-    tasks: &BTreeMap<u32, &Task>,
+    tasks: &SortedMap<u32, &Task>,
 ) -> Option<String> {
     let options = planner.options;
     if options.no_recreate {
@@ -231,8 +230,8 @@ fn keep_definition(spec: &mut ServiceSpec, there: &ServiceSpec) {
 }
 
 /// Returns the newest task of each slot, without those that are being removed.
-fn current<'a>(planner: &Planner<'a>, service: &Service) -> BTreeMap<u32, &'a Task> {
-    let mut newest: BTreeMap<u32, &Task> = BTreeMap::new();
+fn current<'a>(planner: &Planner<'a>, service: &Service) -> SortedMap<u32, &'a Task> {
+    let mut newest: SortedMap<u32, &Task> = SortedMap::new();
     for task in planner.tables.tasks_of(&service.id).filter(|task| task.desired != TaskState::Remove) {
         let key = |task: &Task| (task.desired <= TaskState::Running, task.meta.created, task.meta.version);
         let slot = newest.entry(task.slot.max(1)).or_insert(task);
@@ -257,7 +256,7 @@ fn containers(
     planner: &mut Planner<'_>,
     wanted: &DesiredService,
     service: &Service,
-    tasks: &BTreeMap<u32, &Task>,
+    tasks: &SortedMap<u32, &Task>,
     recreate: Option<&str>,
 ) {
     let count = slots(service.spec.mode);

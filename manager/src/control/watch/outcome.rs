@@ -1,6 +1,6 @@
 //! Decides when a request has ended.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use hoist_proto::{
     clock::Timestamp,
@@ -11,6 +11,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::Tables;
+use hoist_toolbox::SortedSet;
 
 use crate::tasks::{self, Condition, Verdict, dependency_state, verdict};
 
@@ -185,7 +186,7 @@ fn waits(tables: &Tables, service: &Service, name: &str) -> Outcome {
 }
 
 /// Checks whether all tasks of the services have stopped.
-pub(crate) fn all_stopped(tables: &Tables, services: &BTreeSet<ServiceId>) -> Outcome {
+pub(crate) fn all_stopped(tables: &Tables, services: &SortedSet<ServiceId>) -> Outcome {
     let running = services
         .iter()
         .flat_map(|id| tables.tasks_of(id))
@@ -200,7 +201,7 @@ pub(crate) fn all_stopped(tables: &Tables, services: &BTreeSet<ServiceId>) -> Ou
 }
 
 /// Checks whether the services have been removed.
-pub(crate) fn all_gone(tables: &Tables, services: &BTreeSet<ServiceId>) -> Outcome {
+pub(crate) fn all_gone(tables: &Tables, services: &SortedSet<ServiceId>) -> Outcome {
     let mut tasks = services.iter().flat_map(|id| tables.tasks_of(id));
     if let Some(why) = tasks.find_map(|task| failing(task)) {
         return Outcome::Failed(why);

@@ -707,7 +707,7 @@ pub mod dispatcher_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with DispatcherServer.
-    #[async_trait]
+    #[hoist_toolbox::boxed]
     pub trait Dispatcher: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Session method.
         type SessionStream: tonic::codegen::tokio_stream::Stream<
@@ -1533,7 +1533,7 @@ pub mod membership_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with MembershipServer.
-    #[async_trait]
+    #[hoist_toolbox::boxed]
     pub trait Membership: std::marker::Send + std::marker::Sync + 'static {
         /// Admits a node that sends the secret of a join token; the only call that needs no certificate.
         async fn join(
@@ -1977,7 +1977,7 @@ pub mod raft_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RaftServer.
-    #[async_trait]
+    #[hoist_toolbox::boxed]
     pub trait Raft: std::marker::Send + std::marker::Sync + 'static {
         /// Sends messages in order. The stream ends when either side closes it.
         async fn messages(
@@ -2360,7 +2360,7 @@ pub mod tunnel_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TunnelServer.
-    #[async_trait]
+    #[hoist_toolbox::boxed]
     pub trait Tunnel: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Open method.
         type OpenStream: tonic::codegen::tokio_stream::Stream<

@@ -112,7 +112,7 @@ pub mod llb_bridge_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LlbBridgeServer.
-    #[async_trait]
+    #[hoist_toolbox::boxed]
     pub trait LlbBridge: std::marker::Send + std::marker::Sync + 'static {
         async fn ping(
             &self,

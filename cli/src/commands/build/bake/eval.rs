@@ -1,10 +1,7 @@
 //! Evaluates HCL expressions as HCL's specification defines them. Variables are evaluated when first needed, and files
 //! can define functions.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeMap,
-};
+use std::cell::{Cell, RefCell};
 
 use hcl::{
     Expression, Template,
@@ -13,7 +10,7 @@ use hcl::{
     },
     template::{Directive, Element, Strip},
 };
-use hoist_toolbox::Gather;
+use hoist_toolbox::SortedMap;
 use indexmap::IndexMap;
 use serde_json::{Map, Value};
 
@@ -48,14 +45,14 @@ pub enum Variable {
 pub struct Scope {
     pub variables: IndexMap<String, Variable>,
     pub functions: IndexMap<String, Function>,
-    known: RefCell<BTreeMap<String, Value>>,
+    known: RefCell<SortedMap<String, Value>>,
     /// Variables that are being evaluated.
     open: RefCell<Vec<String>>,
     depth: Cell<u32>,
 }
 
 /// Names that are defined only in a part of an expression.
-pub type Locals = BTreeMap<String, Value>;
+pub type Locals = SortedMap<String, Value>;
 
 impl Scope {
     pub fn new(variables: IndexMap<String, Variable>, functions: IndexMap<String, Function>) -> Self {
@@ -248,7 +245,7 @@ impl Scope {
             return Err(format!("{name} takes {} arguments, but got {given}", function.params.len()));
         }
         let rest = arguments.split_off(function.params.len());
-        let mut inside: Locals = function.params.iter().cloned().zip(arguments).into_map();
+        let mut inside: Locals = function.params.iter().cloned().zip(arguments).collect();
         inside.extend(function.variadic.clone().map(|name| (name, Value::Array(rest))));
         if self.depth.get() >= DEEPEST {
             return Err(format!("{name} calls itself endlessly"));

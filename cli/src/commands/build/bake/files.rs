@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use hoist_compose::model::{Build, Project, Service};
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
@@ -85,7 +85,7 @@ fn evaluate(
     if let Some(ready) = ready {
         written.ready(ready);
     }
-    let mut given = std::collections::BTreeMap::new();
+    let mut given = SortedMap::new();
     for entry in variables {
         let pair = entry.split_once('=').filter(|(name, _)| !name.is_empty());
         let (name, value) =

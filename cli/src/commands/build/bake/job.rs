@@ -1,9 +1,8 @@
 //! Converts a target to the flags of `hoist build`, so that both behave the same.
 
-use std::collections::BTreeMap;
-
 use clap::{Args as _, FromArgMatches as _};
 use hoist_build::BuildResult;
+use hoist_toolbox::SortedMap;
 
 use super::{
     super::{Job, options},
@@ -21,7 +20,7 @@ use crate::{
 pub fn job(
     name: &str,
     target: &Target,
-    built: &BTreeMap<String, BuildResult>,
+    built: &SortedMap<String, BuildResult>,
     flags: &BakeArgs,
     wanted: bool,
 ) -> Result<Job, Failure> {

@@ -1,9 +1,9 @@
 //! Selects the targets to build, resolves inheritance and overrides, and determines the build order.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use hoist_build::dockerfile::IgnoreFile;
-use hoist_toolbox::suggest;
+use hoist_toolbox::{SortedSet, suggest};
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
@@ -79,11 +79,11 @@ pub struct Plan {
     /// The targets by name, with inheritance resolved.
     pub targets: IndexMap<String, Target>,
     /// The requested targets. Others are only built as bases for these.
-    pub wanted: BTreeSet<String>,
+    pub wanted: SortedSet<String>,
     /// The build order: each target comes after those that it builds on.
     pub order: Vec<String>,
     /// The same names as in `order`.
-    ordered: BTreeSet<String>,
+    ordered: SortedSet<String>,
     groups: IndexMap<String, Vec<String>>,
 }
 
@@ -260,7 +260,7 @@ fn whole(definitions: &Definitions, name: &str, wholes: &mut HashMap<String, Tar
 
 /// Applies the overrides from the command line.
 fn change(target: &mut Target, name: &str, overrides: &[Override]) -> Result<(), Failure> {
-    let mut replaced: BTreeSet<&str> = BTreeSet::new();
+    let mut replaced: SortedSet<&str> = SortedSet::new();
     for entry in overrides.iter().filter(|entry| entry.fits(name)) {
         let Override { key, sub, value, append, .. } = entry;
         if key == "push" || key == "load" {

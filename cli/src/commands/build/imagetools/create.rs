@@ -1,9 +1,7 @@
 //! `hoist buildx imagetools create`
 
-use std::collections::BTreeMap;
-
 use hoist_image::{AnyManifest, Descriptor, Digest, Index, Platform, Reference, RemoteManifest, media_type};
-use hoist_toolbox::json;
+use hoist_toolbox::{SortedMap, json};
 use serde_json::json;
 
 use super::{Registries, inspect::is_note, name, parts};
@@ -89,8 +87,8 @@ fn named(text: &str, result: Option<&Reference>) -> Result<Reference, Failure> {
 }
 
 /// Parses `NAME=VALUE`, optionally with the prefix `index:`.
-fn annotations(entries: &[String]) -> Result<BTreeMap<String, String>, Failure> {
-    let mut found = BTreeMap::new();
+fn annotations(entries: &[String]) -> Result<SortedMap<String, String>, Failure> {
+    let mut found = SortedMap::new();
     for entry in entries {
         let (name, value) = entry.split_once('=').ok_or_else(|| {
             Failure::usage(format!("invalid value '{entry}' for '--annotation': expected NAME=VALUE"))
@@ -113,7 +111,7 @@ fn annotations(entries: &[String]) -> Result<BTreeMap<String, String>, Failure> 
 fn combine(
     found: Vec<(Reference, RemoteManifest)>,
     platforms: &[Platform],
-    annotations: BTreeMap<String, String>,
+    annotations: SortedMap<String, String>,
     prefer_index: bool,
 ) -> Result<Plan, Failure> {
     if let [(repository, one)] = found.as_slice()

@@ -5,9 +5,8 @@ mod inspect;
 
 pub use create::{Plan, send};
 
-use std::collections::BTreeMap;
-
 use hoist_image::{AnyManifest, Credentials, Descriptor, Options, Reference, Remote, RemoteManifest};
+use hoist_toolbox::SortedMap;
 
 use crate::{
     Context, Outcome,
@@ -27,13 +26,13 @@ pub async fn run(cx: &Context, command: ImagetoolsCommand) -> Outcome {
 /// A client for registries, with the user's credentials.
 pub struct Registries {
     pub remote: Remote,
-    auth: BTreeMap<String, Option<Credentials>>,
+    auth: SortedMap<String, Option<Credentials>>,
 }
 
 impl Registries {
     pub fn of<'r>(cx: &Context, names: impl Iterator<Item = &'r Reference>, insecure: bool) -> Result<Self, Failure> {
         let mut options = Options::default();
-        let mut auth = BTreeMap::new();
+        let mut auth = SortedMap::new();
         for name in names {
             if insecure {
                 options.insecure_registries.push(name.domain().to_owned());
