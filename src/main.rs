@@ -1,23 +1,6 @@
-//! Hoist: a container engine, Compose and a cluster in one program.
-//!
-//! This file runs re-executed helpers, and otherwise the command line, which is in `cli/`. [`daemon`] connects the
-//! parts of the daemon.
-// The tests include the source of the programs in the built-in image, which make system calls directly because they use
-// no crates.
-#![cfg_attr(not(test), forbid(unsafe_code))]
+//! The program. Its code is in `lib.rs`, which is compiled while the command line's crate still is.
+#![forbid(unsafe_code)]
 
-mod builtin;
-mod daemon;
-
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    // A re-executed helper does not return from this call.
-    hoist_runtime::guard();
-    if let Some(code) = daemon::names::run_if_asked().or_else(|| hoist_device::cdi::run_if_asked(std::env::args_os())) {
-        return code;
-    }
-    let daemon =
-        hoist_cli::Daemon { run: |flags| Ok(daemon::run(flags)?), validate: |flags| Ok(daemon::validate(flags)?) };
-    hoist_cli::main(std::env::args_os(), daemon)
+fn main() -> std::process::ExitCode {
+    hoist::main()
 }

@@ -208,7 +208,7 @@ pub(crate) fn at_rest(world: &World) -> Result<(), String> {
             return Err(format!("a manager is at write {theirs}, and the leader at {index}"));
         }
         let found = manager.store.view(lines);
-        if let Some(line) = expected.symmetric_difference(&found).next() {
+        if let Some(line) = expected.difference(&found).chain(found.difference(&expected)).min() {
             return Err(format!("two managers have different tables at write {index}: only one has {line}"));
         }
     }

@@ -45,14 +45,15 @@ fn rewrite(signature: &mut Signature, body: Option<&mut Block>) {
     if signature.asyncness.take().is_none() {
         return;
     }
-    let output = match &signature.output {
-        ReturnType::Default => quote!(()),
-        ReturnType::Type(_, output) => quote!(#output),
-    };
     let mut borrows = Borrows(parse_quote!('future));
     for argument in &mut signature.inputs {
         borrows.visit_fn_arg_mut(argument);
     }
+    borrows.visit_return_type_mut(&mut signature.output);
+    let output = match &signature.output {
+        ReturnType::Default => quote!(()),
+        ReturnType::Type(_, output) => quote!(#output),
+    };
     signature.generics.params.insert(0, parse_quote!('future));
     signature.output = parse_quote! {
         -> ::std::pin::Pin<::std::boxed::Box<dyn ::std::future::Future<Output = #output> + Send + 'future>>
@@ -80,7 +81,7 @@ fn rewrite(signature: &mut Signature, body: Option<&mut Block>) {
     body.stmts = vec![syn::Stmt::Expr(syn::Expr::Verbatim(future), None)];
 }
 
-/// Names the outermost lifetimes that an argument leaves out. Those behind a reference are known to outlive it.
+/// Names the outermost lifetimes that a type leaves out. Those behind a reference are known to outlive it.
 struct Borrows(Lifetime);
 
 impl VisitMut for Borrows {

@@ -173,3 +173,10 @@ fn unknown_attributes_are_ignored_and_malformed_values_are_rejected() {
     Attributes(&mut body).ne16(libc::IFLA_MTU, 1500);
     assert_eq!(link::parse(&body), None);
 }
+
+#[test]
+fn a_link_whose_alias_is_not_unicode_is_found() {
+    let mut body = link::named("br0");
+    Attributes(&mut body).bytes(libc::IFLA_IFALIAS, b"B\xfcro\0");
+    assert!(link::parse(&body).is_some_and(|link| link.name == "br0" && link.alias.is_none()));
+}
