@@ -6,7 +6,7 @@ use hoist_proto::{
     id::{NetworkId, NodeId, TaskId},
     spec::{NetworkMember, Node, VirtualService},
 };
-use hoist_toolbox::{SortedMap, SortedSet, json};
+use hoist_toolbox::{Collect, SortedMap, SortedSet, json};
 use serde::{Deserialize, Serialize};
 
 /// Everything that was reported. It is stored on disk, so that a daemon that starts while no manager is reachable knows
@@ -113,8 +113,8 @@ impl Overlays {
 
     /// Returns all members and services of one network.
     pub(crate) fn of(&self, network: &NetworkId) -> (Vec<NetworkMember>, Vec<VirtualService>) {
-        let members = self.members.values().filter(|member| member.network == *network).cloned().collect();
-        let services = self.services.values().filter(|service| service.network == *network).cloned().collect();
+        let members = self.members.values().filter(|member| member.network == *network).cloned().collect_vec();
+        let services = self.services.values().filter(|service| service.network == *network).cloned().collect_vec();
         (members, services)
     }
 }

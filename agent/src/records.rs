@@ -10,7 +10,7 @@ use hoist_proto::{
     id::{ConfigId, NetworkId, NodeId, SecretId, TaskId, VolumeId},
     spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task},
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use crate::overlay::Overlays;
@@ -110,6 +110,6 @@ impl Records {
         let id = id.parse::<TaskId>().ok()?;
         let known = self.known();
         let task = known.assigned.tasks.get(&id)?;
-        Some(task.addresses.iter().flat_map(|given| given.addresses.iter().copied()).collect())
+        Some(task.addresses.iter().flat_map(|given| given.addresses.iter().copied()).collect_vec())
     }
 }

@@ -11,7 +11,7 @@ use hoist_proto::{
     spec::{TaskState, TaskStatus},
     wire::{TaskStatusUpdate, UpdateTaskStatusRequest, dispatcher_client::DispatcherClient},
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -97,7 +97,7 @@ impl Reports {
                     task_id: task.to_string(),
                     status: serde_json::to_vec(status).expect("a status has string keys and memory takes the bytes"),
                 })
-                .collect();
+                .collect_vec();
             let request = UpdateTaskStatusRequest { session_id: session.to_owned(), updates };
             if let Err(error) = client.update_task_status(request).await {
                 let mut state = self.state();

@@ -19,7 +19,7 @@ use hoist_proto::{
         assignment_change::{Action, Item},
     },
 };
-use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{Collect, task::Tracked};
 use hoist_toolbox::{SortedSet, json};
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -307,13 +307,13 @@ impl Worker {
 
     fn forget_unseen(&self, tasks: &mut Tasks, known: &mut Known, seen: &Seen, gone: &mut Gone) {
         let unseen = known.assigned.tasks.keys().filter(|id| !seen.tasks.contains(*id));
-        for id in unseen.cloned().collect::<Vec<TaskId>>() {
+        for id in unseen.cloned().collect_vec() {
             self.forget(tasks, known, &id);
         }
         let assigned = &mut known.assigned;
-        let unseen: Vec<_> = assigned.networks.keys().filter(|id| !seen.networks.contains(*id)).cloned().collect();
+        let unseen = assigned.networks.keys().filter(|id| !seen.networks.contains(*id)).cloned().collect_vec();
         gone.networks.extend(unseen.iter().filter_map(|id| assigned.networks.remove(id)));
-        let unseen: Vec<_> = assigned.volumes.keys().filter(|id| !seen.volumes.contains(*id)).cloned().collect();
+        let unseen = assigned.volumes.keys().filter(|id| !seen.volumes.contains(*id)).cloned().collect_vec();
         let removed = unseen.iter().filter_map(|id| assigned.volumes.remove(id));
         gone.volumes.extend(removed.filter(|volume| volume.removing));
     }

@@ -12,6 +12,7 @@ use axum::{
     response::Response,
 };
 use hoist_proto::clock::Timestamp;
+use hoist_toolbox::Collect;
 
 use crate::{State, peer::Peer};
 
@@ -96,7 +97,7 @@ impl History {
 
     /// Returns the changes, the newest last.
     pub fn changes(&self) -> Vec<Arc<Change>> {
-        self.all().iter().cloned().collect()
+        self.all().iter().cloned().collect_vec()
     }
 
     pub fn add(&self, time: Timestamp, peer: Peer, what: What) {

@@ -18,8 +18,8 @@ use hoist_toolbox::task::Boxed;
 struct Any<S>(Arc<dyn Fn(Request, S) -> Boxed<Response> + Send + Sync>);
 
 impl<S> Any<S> {
-    fn of<T>(handler: impl Handler<T, S, Future = Boxed<Response>>) -> Self {
-        Self(Arc::new(move |request, state| handler.clone().call(request, state)))
+    fn of<T>(handler: impl Handler<T, S>) -> Self {
+        Self(Arc::new(move |request, state| Box::pin(handler.clone().call(request, state))))
     }
 }
 
@@ -35,7 +35,7 @@ macro_rules! methods {
     ($($method:ident)*) => {$(
         #[doc = concat!("As [`routing::", stringify!($method), "`].")]
         pub fn $method<T, S: Clone + Send + Sync + 'static>(
-            handler: impl Handler<T, S, Future = Boxed<Response>>,
+            handler: impl Handler<T, S>,
         ) -> MethodRouter<S> {
             routing::$method(Any::of(handler))
         }
@@ -48,11 +48,11 @@ macro_rules! more {
     ($($name:ident $method:ident)*) => {
         /// Adds a further method to a path.
         pub trait More<S> {
-            $(fn $name<T>(self, handler: impl Handler<T, S, Future = Boxed<Response>>) -> Self;)*
+            $(fn $name<T>(self, handler: impl Handler<T, S>) -> Self;)*
         }
 
         impl<S: Clone + Send + Sync + 'static> More<S> for MethodRouter<S> {
-            $(fn $name<T>(self, handler: impl Handler<T, S, Future = Boxed<Response>>) -> Self {
+            $(fn $name<T>(self, handler: impl Handler<T, S>) -> Self {
                 self.$method(Any::of(handler))
             })*
         }

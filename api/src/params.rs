@@ -5,7 +5,7 @@ use axum::{
     http::request::Parts,
 };
 use hoist_proto::{clock::Timestamp, unit};
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::{Collect, SortedMap, json};
 
 use super::error::ApiError;
 
@@ -124,9 +124,9 @@ impl Filters {
                         Value::String(text) => Ok(text),
                         _ => Err(fail()),
                     })
-                    .collect::<Result<_, _>>()?,
+                    .try_collect_vec()?,
                 Value::Object(items) => {
-                    items.into_iter().filter(|(_, on)| on.as_bool() == Some(true)).map(|(text, _)| text).collect()
+                    items.into_iter().filter(|(_, on)| on.as_bool() == Some(true)).map(|(text, _)| text).collect_vec()
                 }
                 Value::Null => Vec::new(),
                 _ => return Err(fail()),

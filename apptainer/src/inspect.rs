@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Order;
 use hoist_toolbox::json;
+use hoist_toolbox::{Collect, Order};
 use serde_json::{Map, Value, json};
 
 use crate::args::Inspect;
@@ -44,7 +44,7 @@ impl Files {
         let mut names = match self {
             Files::Directory(root) => {
                 let entries = std::fs::read_dir(root.join(directory)).into_iter().flatten().flatten();
-                entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+                entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect_vec()
             }
             Files::Image(reader) => reader.names(directory)?,
         };
@@ -64,7 +64,7 @@ impl Files {
             let text = self.text(directory, &format!("env/{name}"))?.unwrap_or_default();
             Ok((format!("/{directory}/env/{name}"), text))
         };
-        names.map(read).collect()
+        names.map(read).try_collect_vec()
     }
 
     /// Returns the directory with the metadata of an app.

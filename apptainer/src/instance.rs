@@ -12,8 +12,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use fs_err as fs;
-use hoist_toolbox::Order;
 use hoist_toolbox::json;
+use hoist_toolbox::{Collect, Order};
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -52,7 +52,7 @@ fn directory() -> Result<PathBuf> {
 fn start_of(pid: u32) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The program's name is in brackets and may contain anything.
-    let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
+    let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect_vec();
     (fields.first() != Some(&"Z")).then(|| fields.get(19)?.parse().ok()).flatten()
 }
 
@@ -215,7 +215,7 @@ pub(crate) fn list(pattern: Option<&str>, json: bool, logs: bool) -> Result<u8> 
                 "logErrPath": record.err, "logOutPath": record.out,
             })
         };
-        let entries: Vec<_> = found.iter().map(entry).collect();
+        let entries = found.iter().map(entry).collect_vec();
         say::print(&format!("{}\n", json::to_string_pretty(&serde_json::json!({ "instances": entries }))?))?;
         return Ok(0);
     }

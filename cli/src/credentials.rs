@@ -14,7 +14,7 @@ use base64::{
     Engine,
     engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE},
 };
-use hoist_toolbox::{SortedMap, SortedSet, json};
+use hoist_toolbox::{Collect, SortedMap, SortedSet, json};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -177,7 +177,7 @@ impl Config {
 
     /// Removes credentials. Returns whether there were any, and the error if the helper failed.
     pub fn erase(&mut self, registry: &str) -> (bool, Option<Failure>) {
-        let doomed: Vec<String> = self.auths.keys().filter(|key| host(key) == host(registry)).cloned().collect();
+        let doomed: Vec<String> = self.auths.keys().filter(|key| host(key) == host(registry)).cloned().collect_vec();
         for key in &doomed {
             self.auths.remove(key);
             self.kept().remove(key);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde::Deserialize;
 
 use super::{
@@ -74,7 +74,7 @@ impl Preferences {
                     "invalid HttpHeaders in config.json: {name:?} or its value is not valid in a header"
                 ))),
             })
-            .collect()
+            .try_collect_vec()
     }
 
     /// Returns the environment variables with proxies for containers and builds: those for this daemon, or the default
@@ -89,7 +89,8 @@ impl Preferences {
             ("ALL_PROXY", &proxies.all_proxy),
         ];
         let set = pairs.into_iter().filter(|(_, value)| !value.is_empty());
-        set.flat_map(|(name, value)| [(name.to_owned(), value.clone()), (name.to_lowercase(), value.clone())]).collect()
+        set.flat_map(|(name, value)| [(name.to_owned(), value.clone()), (name.to_lowercase(), value.clone())])
+            .collect_vec()
     }
 
     /// Applies the settings to a command, unless its flags override them. `host` is the daemon's address.

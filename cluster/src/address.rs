@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use super::{MemberError, PORT};
 
@@ -36,7 +36,7 @@ fn split(text: &str, usual: u16) -> Result<(String, u16), MemberError> {
 fn of_interface(name: &str) -> Option<IpAddr> {
     let all = nix::ifaddrs::getifaddrs().ok()?;
     let mut found: Vec<IpAddr> =
-        all.filter(|one| one.interface_name == name).filter_map(|one| ip(one.address.as_ref()?)).collect();
+        all.filter(|one| one.interface_name == name).filter_map(|one| ip(one.address.as_ref()?)).collect_vec();
     found.order_by_key(|ip| (ip.is_ipv6(), *ip));
     found.first().copied()
 }
@@ -111,7 +111,7 @@ fn own(port: u16) -> Result<SocketAddr, MemberError> {
     }
     let all = nix::ifaddrs::getifaddrs().map_err(std::io::Error::from)?;
     let mut found: Vec<IpAddr> =
-        all.filter_map(|one| ip(one.address.as_ref()?)).filter(|ip| !ip.is_loopback()).collect();
+        all.filter_map(|one| ip(one.address.as_ref()?)).filter(|ip| !ip.is_loopback()).collect_vec();
     found.order();
     found.dedup();
     match found.as_slice() {
@@ -120,7 +120,7 @@ fn own(port: u16) -> Result<SocketAddr, MemberError> {
             "could not find the system's IP address - specify one with --advertise-addr".into(),
         )),
         many => {
-            let list = many.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            let list = many.iter().map(ToString::to_string).collect_vec().join(", ");
             Err(MemberError::Invalid(format!(
                 "could not choose an IP address to advertise since this system has multiple addresses ({list}) - specify one with --advertise-addr"
             )))

@@ -16,8 +16,8 @@ use hoist_proto::{
     spec::{Node, NodeState, TaskImage},
     wire::tunnel_client::TunnelClient,
 };
-use hoist_toolbox::json;
 use hoist_toolbox::task;
+use hoist_toolbox::{Collect, json};
 use hyper_util::rt::TokioIo;
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
@@ -105,7 +105,7 @@ impl Member {
         let now = self.now();
         let (Some(control), Some(own)) = (now.control, now.node) else { return Vec::new() };
         let others = control.nodes().into_iter().filter(|node| node.manager && node.id != own);
-        others.filter(|node| !node.address.is_empty()).map(|node| Node::clone(&node)).collect()
+        others.filter(|node| !node.address.is_empty()).map(|node| Node::clone(&node)).collect_vec()
     }
 
     /// Returns the image that a name refers to. Looks first on the node that forwarded the request, where the user

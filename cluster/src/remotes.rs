@@ -15,8 +15,8 @@ use hoist_proto::{
     spec::{Node, NodeTls, Role},
     wire::{ManagerAddress, SessionMessage},
 };
-use hoist_toolbox::Order;
 use hoist_toolbox::json;
+use hoist_toolbox::{Collect, Order};
 use tokio::sync::{Notify, watch};
 use tonic::{Code, Status};
 
@@ -57,7 +57,7 @@ impl Remotes {
 
     /// Returns all known managers.
     pub fn managers(&self) -> Vec<ManagerAddress> {
-        self.state().file.managers.iter().cloned().map(Into::into).collect()
+        self.state().file.managers.iter().cloned().map(Into::into).collect_vec()
     }
 
     /// Replaces the known managers, and stores them.
@@ -67,7 +67,7 @@ impl Remotes {
         }
         let file = {
             let mut state = self.state();
-            let mut managers: Vec<_> = managers.into_iter().map(Into::into).collect();
+            let mut managers = managers.into_iter().map(Into::into).collect_vec();
             managers.order_by(|a: &super::file::Known, b| a.node.cmp(&b.node));
             if state.file.managers == managers {
                 return;

@@ -7,7 +7,7 @@ use hoist_link::{Credentials, Link, Listener};
 use hoist_manager::{Manager, ManagerConfig, ManagerError, Membership};
 use hoist_proto::{id::NodeId, spec::Role};
 use hoist_raft::Begin;
-use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{Collect, task::Tracked};
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{service::Routes, transport::Server};
@@ -202,7 +202,7 @@ impl Running {
                     Beginning::Log | Beginning::Restored(_) => Begin::Joining(raft_id),
                     Beginning::Forced => Begin::Forced,
                 },
-                managers: file.managers.iter().cloned().map(Into::into).collect(),
+                managers: file.managers.iter().cloned().map(Into::into).collect_vec(),
             };
             let restore = match with {
                 Beginning::Restored(tables) => Some(tables),

@@ -10,7 +10,7 @@ use std::{
 };
 
 use hoist_engine::{ListOptions, Stats};
-use hoist_toolbox::{SortedMap, blocking};
+use hoist_toolbox::{Collect, SortedMap, blocking};
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{app::App, chart::Spans};
@@ -288,7 +288,7 @@ fn machine() -> Option<(Counters, u64)> {
 /// Returns the time that all processors were busy, in nanoseconds.
 fn busy(stat: &str) -> Option<u64> {
     let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
-    let ticks: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
+    let ticks: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect_vec();
     // user, nice, system, idle, iowait, irq, softirq; the kernel counts in hundredths of a second.
     let idle = ticks.get(3)? + ticks.get(4)?;
     Some((ticks.iter().take(7).sum::<u64>() - idle) * 10_000_000)
@@ -312,7 +312,7 @@ fn traffic(dev: &str, counts: impl Fn(&str) -> bool) -> u64 {
     let interfaces = dev.lines().filter_map(|line| line.split_once(':'));
     let counted = interfaces.filter(|(name, _)| counts(name.trim()));
     let bytes = counted.map(|(_, numbers)| {
-        let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|word| word.parse().ok()).collect();
+        let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|word| word.parse().ok()).collect_vec();
         numbers.first().unwrap_or(&0) + numbers.get(8).unwrap_or(&0)
     });
     bytes.sum()

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use askama::Template;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use crate::{frame::render, text::count, wish::Wish};
 
@@ -153,7 +153,7 @@ pub struct Table {
 
 /// Divides sentences at their quotation marks; every second part is a command.
 pub fn with_commands(text: &str) -> Vec<(bool, &str)> {
-    text.split('"').enumerate().map(|(place, part)| (place % 2 == 1, part)).collect()
+    text.split('"').enumerate().map(|(place, part)| (place % 2 == 1, part)).collect_vec()
 }
 
 struct Heading {
@@ -245,7 +245,7 @@ impl Table {
             let has_text = |cell: &Cell| !cell.text.is_empty() || !cell.below.is_empty();
             self.rows.iter().any(|row| row.cells.get(place).is_some_and(has_text))
         };
-        (0..self.columns.len()).map(is_filled).collect()
+        (0..self.columns.len()).map(is_filled).collect_vec()
     }
 
     fn render(&self, wish: &Wish, filled: &[bool], rows: &[Row], around: Around) -> String {
@@ -265,7 +265,7 @@ impl Table {
         render(&Shown {
             id: format!("table-{}", self.noun.replace(' ', "-")),
             wish,
-            headings: self.columns.iter().enumerate().filter(|(place, _)| filled[*place]).map(heading).collect(),
+            headings: self.columns.iter().enumerate().filter(|(place, _)| filled[*place]).map(heading).collect_vec(),
             rows,
             has_buttons: rows.iter().any(|row| !row.buttons.is_empty()),
             noun: self.noun,

@@ -11,7 +11,7 @@ use argon2::{
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
 use hoist_api::{dto::dashboard, error::ApiError};
-use hoist_toolbox::{Replace, blocking};
+use hoist_toolbox::{Collect, Replace, blocking};
 use hoist_toolbox::{SortedMap, json};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -81,7 +81,7 @@ impl Users {
             role: role(user.role).to_owned(),
             password: String::new(),
         };
-        self.file().users.iter().map(shown).collect()
+        self.file().users.iter().map(shown).collect_vec()
     }
 
     /// Adds a person, or changes the role and password of one.

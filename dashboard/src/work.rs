@@ -7,7 +7,7 @@ use std::{
 
 use hoist_api::error::ApiError;
 use hoist_proto::spec::ProjectEvent;
-use hoist_toolbox::{SortedMap, task::Tracked};
+use hoist_toolbox::{Collect, SortedMap, task::Tracked};
 
 use crate::{app::App, session::Session, text::plain};
 
@@ -83,7 +83,7 @@ impl Works {
 
     /// Returns the projects that were changed here.
     pub fn projects(&self) -> Vec<String> {
-        self.all().keys().cloned().collect()
+        self.all().keys().cloned().collect_vec()
     }
 }
 

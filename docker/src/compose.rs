@@ -1,6 +1,7 @@
 //! Reads a container's place in a Compose project from its labels.
 
 use hoist_proto::{clock::Timestamp, label};
+use hoist_toolbox::Collect;
 
 use crate::dto::{container::Summary, system::Event};
 
@@ -52,7 +53,7 @@ impl Event {
     pub fn container(&self) -> Summary {
         Summary {
             id: self.actor.id.clone(),
-            names: self.actor.attributes.get("name").cloned().into_iter().collect(),
+            names: self.actor.attributes.get("name").cloned().into_iter().collect_vec(),
             image: self.actor.attributes.get("image").cloned().unwrap_or_default(),
             labels: self.actor.attributes.clone(),
             ..Summary::default()

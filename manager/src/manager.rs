@@ -12,7 +12,7 @@ use hoist_proto::{
 };
 use hoist_raft::{Alone, Begin, Raft};
 use hoist_store::{Store, StoreError};
-use hoist_toolbox::task::InSet;
+use hoist_toolbox::{Collect, task::InSet};
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
@@ -333,12 +333,12 @@ async fn bootstrap(store: &Store, node: &NodeId, hostname: &str) -> Result<(), S
                     tx.put(own(node, hostname, store.spoken()))?;
                 }
             }
-            let ready: Vec<_> = tx
+            let ready = tx
                 .nodes()
                 .iter()
                 .filter(|node| node.status.state == NodeState::Ready)
                 .map(|node| node.id.clone())
-                .collect();
+                .collect_vec();
             let now = tx.now();
             for id in ready {
                 tx.modify::<Node>(&id, |node| {

@@ -12,7 +12,7 @@ use hoist_raft::{
     messages::{ConfChangeSingle, ConfChangeType, ConfChangeV2},
 };
 use hoist_store::{Kind, Store, StoreError, Tables, Tx, Wake};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use tokio_util::sync::CancellationToken;
 
 use crate::{peers, protocol_version};
@@ -136,7 +136,7 @@ fn plan(tables: &Tables, members: &[Member], me: u64) -> Vec<Step> {
             (Some(raft), true) => match member {
                 None => change = change.or(Some(Step::Learn(raft.id))),
                 Some(member) if !member.voter && member.active && member.behind < CLOSE => {
-                    change = change.or_else(|| Some(Step::Vote(raft.id, strangers().collect())));
+                    change = change.or_else(|| Some(Step::Vote(raft.id, strangers().collect_vec())));
                 }
                 Some(_) => {}
             },
@@ -176,7 +176,7 @@ fn can_do_without(members: &[Member], id: u64) -> bool {
 async fn act(store: &Store, raft: &Raft, step: Step) -> Result<(), StoreError> {
     let change = |changes: Vec<(u64, ConfChangeType)>| async move {
         let single = |(node_id, change_type)| ConfChangeSingle { change_type, node_id, ..ConfChangeSingle::default() };
-        let changes: Vec<_> = changes.into_iter().map(single).collect();
+        let changes = changes.into_iter().map(single).collect_vec();
         let change = ConfChangeV2 { changes: changes.into(), ..ConfChangeV2::default() };
         raft.change_membership(change).await.map_err(StoreError::Propose)
     };
@@ -184,7 +184,7 @@ async fn act(store: &Store, raft: &Raft, step: Step) -> Result<(), StoreError> {
         Step::Learn(id) => change(vec![(id, ConfChangeType::AddLearnerNode)]).await,
         Step::Vote(id, gone) => {
             let gone = gone.into_iter().map(|id| (id, ConfChangeType::RemoveNode));
-            change([(id, ConfChangeType::AddNode)].into_iter().chain(gone).collect()).await
+            change([(id, ConfChangeType::AddNode)].into_iter().chain(gone).collect_vec()).await
         }
         Step::Remove(id) => change(vec![(id, ConfChangeType::RemoveNode)]).await,
         Step::HandOver(id) => {

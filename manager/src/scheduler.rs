@@ -9,7 +9,7 @@ use hoist_proto::{
 };
 use hoist_scheduler::{Snapshot, Unsuitable};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, Wake};
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -136,12 +136,12 @@ async fn place_fresh(store: &Store, memory: &mut Memory, sweep: &mut Sweep) -> R
     }
     store
         .update(|tx| {
-            let mut pending: Vec<_> = fresh
+            let mut pending = fresh
                 .iter()
                 .filter_map(|(_, id)| tx.tasks().get(id))
                 .filter(|task| is_pending(task))
                 .cloned()
-                .collect();
+                .collect_vec();
             // First come, first served. Of tasks created together, those with constraints come first, as others follow
             // them to where their volumes are. Tasks of a service are placed together, which costs least.
             let key = |task: &Arc<Task>| {

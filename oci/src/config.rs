@@ -1,7 +1,7 @@
 //! An image's configuration: OCI's config.md with Docker's additional fields.
 
 use hoist_proto::spec::Healthcheck;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
@@ -155,7 +155,7 @@ impl ImageConfig {
 /// Reads a set, which is written as an object with empty values.
 fn keys<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     let map = Option::<Map<String, Value>>::deserialize(deserializer)?.unwrap_or_default();
-    Ok(map.into_iter().map(|(key, _)| key).collect())
+    Ok(map.into_iter().map(|(key, _)| key).collect_vec())
 }
 
 fn as_object<S: serde::Serializer>(keys: &[String], serializer: S) -> Result<S::Ok, S::Error> {

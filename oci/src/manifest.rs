@@ -1,6 +1,6 @@
 //! Manifests and indexes in the formats of OCI and of Docker (schema 2).
 
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use hoist_toolbox::{Order, SortedMap};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -158,7 +158,7 @@ pub struct Attestation {
 /// Skips malformed entries, so that the others can still be used.
 fn readable<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Descriptor>, D::Error> {
     let entries = Option::<Vec<serde_json::Value>>::deserialize(deserializer)?.unwrap_or_default();
-    Ok(entries.into_iter().filter_map(|entry| json::from_value(&entry).ok()).collect())
+    Ok(entries.into_iter().filter_map(|entry| json::from_value(&entry).ok()).collect_vec())
 }
 
 /// The two kinds of documents that a manifest request can return.
@@ -253,16 +253,16 @@ impl Index {
             None => None,
         };
         let mut found: Vec<(u32, &Descriptor)> =
-            self.manifests.iter().filter_map(|entry| Some((score(entry)?, entry))).collect();
+            self.manifests.iter().filter_map(|entry| Some((score(entry)?, entry))).collect_vec();
         // The sort is stable, as the order of an index is its publisher's preference.
         found.order_by_key(|(score, _)| std::cmp::Reverse(*score));
-        found.into_iter().map(|(_, entry)| entry).collect()
+        found.into_iter().map(|(_, entry)| entry).collect_vec()
     }
 
     /// Returns the available platforms in their usual spelling.
     pub fn platforms(&self) -> Vec<String> {
         let named = self.manifests.iter().filter_map(|m| m.platform.as_ref());
-        named.filter(|p| p.os != "unknown").map(|p| p.clone().normalised().to_string()).collect()
+        named.filter(|p| p.os != "unknown").map(|p| p.clone().normalised().to_string()).collect_vec()
     }
 }
 

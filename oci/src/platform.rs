@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use hoist_toolbox::Collect;
 use serde::{Deserialize, Serialize};
 
 use crate::or_default;
@@ -164,7 +165,7 @@ impl FromStr for Platform {
     /// Parses `os`, `architecture`, `os/architecture` or `os/architecture/variant`.
     fn from_str(text: &str) -> Result<Platform, PlatformError> {
         let bad = || PlatformError(text.chars().take(100).collect());
-        let parts: Vec<&str> = text.split('/').collect();
+        let parts: Vec<&str> = text.split('/').collect_vec();
         if parts
             .iter()
             .any(|p| p.is_empty() || !p.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.')))

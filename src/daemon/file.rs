@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use hoist_cli::DaemonFlags;
-use hoist_toolbox::Order;
 use hoist_toolbox::json;
+use hoist_toolbox::{Collect, Order};
 use serde_json::{Map, Value};
 
 use super::{DaemonError, DaemonSettings, keys, own};
@@ -69,7 +69,7 @@ fn read(path: &Path, must_be: bool) -> Result<Map<String, Value>, DaemonError> {
 /// unclear.
 fn conflicts(given: &Map<String, Value>, file: &Map<String, Value>) -> Vec<String> {
     let both = given.iter().filter_map(|(key, flag)| Some((key, flag, file.get(key)?)));
-    both.map(|(key, flag, file)| format!("{key} (from flag: {flag}, from file: {file})")).collect()
+    both.map(|(key, flag, file)| format!("{key} (from flag: {flag}, from file: {file})")).collect_vec()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::{
 };
 
 use hoist_api::Listener;
+use hoist_toolbox::Collect;
 use tokio::net::{TcpListener, UnixListener};
 
 use super::{DaemonError, DaemonSettings, roots::Roots, tls};
@@ -152,7 +153,7 @@ fn inherited(host: &str) -> Result<Vec<UnixListener>, DaemonError> {
             listener.set_nonblocking(true).map_err(|err| DaemonError::Descriptor(number, err))?;
             UnixListener::from_std(listener).map_err(|err| DaemonError::Descriptor(number, err))
         })
-        .collect()
+        .try_collect_vec()
 }
 
 fn group_id(asked: Option<&str>) -> Result<Option<u32>, DaemonError> {

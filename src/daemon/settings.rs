@@ -12,7 +12,7 @@ use hoist_proto::{
     spec::{Logging, NamespaceMode, SeccompChoice, Ulimit},
     unit,
 };
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::{Collect, SortedMap, json};
 use hoist_toolbox::{instance::DATA_ROOT, user_roots};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -250,8 +250,10 @@ impl DaemonSettings {
         {
             return Err(wrong("cdi-spec-dir", &dir.to_string_lossy(), "expected an absolute path"));
         }
-        let named =
-            self.cdi_spec_dirs.clone().map(|dirs| dirs.into_iter().filter(|dir| !dir.as_os_str().is_empty()).collect());
+        let named = self
+            .cdi_spec_dirs
+            .clone()
+            .map(|dirs| dirs.into_iter().filter(|dir| !dir.as_os_str().is_empty()).collect_vec());
         let spec_dirs = match self.features.get("cdi") {
             Some(false) => Vec::new(),
             _ => named.unwrap_or(usual.spec_dirs),
@@ -273,7 +275,7 @@ impl DaemonSettings {
 
     /// Returns the pools of `default-address-pools`.
     pub fn address_pools(&self) -> Result<Vec<Pool>, DaemonError> {
-        self.default_address_pools.iter().map(pool).collect()
+        self.default_address_pools.iter().map(pool).try_collect_vec()
     }
 
     /// Parses a subnet in the value of a setting.
@@ -337,7 +339,7 @@ impl DaemonSettings {
         };
         Ok(ContainerDefaults {
             logging: Logging { driver: self.log_driver.clone(), options: self.log_opts.clone() },
-            ulimits: ulimits.collect::<Result<_, _>>()?,
+            ulimits: ulimits.try_collect_vec()?,
             shm_size,
             init: self.init,
             dns_search: self.dns_search.clone(),
@@ -345,7 +347,7 @@ impl DaemonSettings {
             ipc: self.namespace("default-ipc-mode", self.default_ipc_mode.as_deref(), "shareable")?,
             cgroup_namespace: self.namespace("default-cgroupns-mode", self.default_cgroupns_mode.as_deref(), "host")?,
             seccomp: self.seccomp()?,
-            host_gateway: self.host_gateway_ip.into_iter().chain(self.host_gateway_ips.iter().copied()).collect(),
+            host_gateway: self.host_gateway_ip.into_iter().chain(self.host_gateway_ips.iter().copied()).collect_vec(),
             no_new_privileges: self.no_new_privileges,
             selinux: self.selinux_enabled,
         })

@@ -1,5 +1,7 @@
 //! `printf` with the verbs that apply to these values.
 
+use hoist_toolbox::Collect;
+
 use crate::Value;
 
 /// Formats values like Go's Sprintf: a value that does not fit its verb becomes `%!d(string=…)`.
@@ -48,7 +50,7 @@ pub fn sprintf(format: &str, args: &[Value], longest: usize) -> Result<String, S
             },
         }
     }
-    let extra: Vec<String> = args.map(|value| format!("{}={value}", type_name(value))).collect();
+    let extra: Vec<String> = args.map(|value| format!("{}={value}", type_name(value))).collect_vec();
     if !extra.is_empty() {
         out.push_str(&format!("%!(EXTRA {})", extra.join(", ")));
     }

@@ -12,13 +12,14 @@
 //! - [`SYSTEM_DIRS`] are the directories that belong to the system.
 //! - [`blocking`] runs work that blocks. [`tls`] helps clients of TLS servers.
 //! - Code that is compiled once instead of at every use, which keeps builds short: [`json`], [`task`], [`Order`],
-//!   [`SortedMap`], [`SortedSet`] and [`boxed`](macro@boxed).
+//!   [`Collect`], [`SortedMap`], [`SortedSet`] and [`boxed`](macro@boxed).
 
 #![forbid(unsafe_code)]
 
 pub mod batch_job;
 mod bytes;
 mod causes;
+mod collect;
 pub mod ids;
 pub mod instance;
 pub mod json;
@@ -40,6 +41,7 @@ pub mod user_roots;
 
 pub use bytes::{hex, random};
 pub use causes::{chain, with_causes};
+pub use collect::Collect;
 /// Makes an async function return its future on the heap. On a trait or its implementation it does so for every async
 /// function, which allows `dyn` for the trait.
 ///

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hoist_oci::Platform;
+use hoist_toolbox::Collect;
 use tokio_util::sync::CancellationToken;
 
 use self::upkeep::Upkeep;
@@ -212,7 +213,7 @@ fn announce(graph: &Graph, first: u32, events: &Events) {
             name: node.name.clone(),
             stage: Some(node.stage.clone()),
             span: Some(node.span),
-            inputs: node.inputs().into_iter().map(step).collect(),
+            inputs: node.inputs().into_iter().map(step).collect_vec(),
         }));
     }
     for (message, span) in &graph.warnings {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use hoist_choice::{Hold, Key, Ledger, Pool, Share, StandIns, choose_all};
 use hoist_proto::spec::{DeviceFigures, DeviceKind, DeviceRequest, DeviceUse, LocalHold};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::cdi::{self, SPEC_DIRS, Spec};
 use crate::grant::{self, Grant};
@@ -41,7 +41,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            spec_dirs: SPEC_DIRS.iter().map(PathBuf::from).collect(),
+            spec_dirs: SPEC_DIRS.iter().map(PathBuf::from).collect_vec(),
             declared: SortedMap::new(),
             generic: Vec::new(),
             hardware: true,
@@ -161,13 +161,13 @@ impl Devices {
     /// not know it. May wait for drivers, so do not call this on a thread that must not block.
     pub fn described(&self, local: &dyn Fn(&str) -> Option<String>) -> Vec<DeviceKind> {
         self.get_to_know();
-        let mut kinds: Vec<DeviceKind> = self.state().inventory.kinds.iter().map(Kind::plain).collect();
+        let mut kinds: Vec<DeviceKind> = self.state().inventory.kinds.iter().map(Kind::plain).collect_vec();
         let ledger = self.books().ledger.clone();
         for kind in &mut kinds {
             for device in &mut kind.devices {
                 let holds = ledger.holds(&(kind.name.clone(), device.name.clone())).iter();
                 let held = holds.filter_map(|hold| Some(LocalHold { holder: local(&hold.holder)?, parts: hold.parts }));
-                device.held = held.collect();
+                device.held = held.collect_vec();
             }
         }
         kinds
@@ -283,7 +283,7 @@ impl Devices {
             let state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
             state.is_open(kind)
         };
-        let counted: Vec<&Assigned> = assigned.iter().filter(|one| !is_open(&one.kind)).collect();
+        let counted: Vec<&Assigned> = assigned.iter().filter(|one| !is_open(&one.kind)).collect_vec();
         let mut books = self.books();
         books.ledger.release(holder);
         for one in counted {
@@ -406,14 +406,14 @@ impl Devices {
                 measured.insert(key, figures);
             }
         }
-        measured.into_iter().map(|((kind, name), figures)| Measured { kind, name, figures }).collect()
+        measured.into_iter().map(|((kind, name), figures)| Measured { kind, name, figures }).collect_vec()
     }
 
     /// Returns the latest measurements of each device that a holder has.
     pub fn figures_of(&self, holder: &str) -> Vec<DeviceFigures> {
         let books = self.books();
         let held = |key: &Key| books.ledger.holds(key).iter().any(|hold| hold.holder == holder);
-        books.figures.iter().filter(|(key, _)| held(key)).map(|(_, figures)| figures.clone()).collect()
+        books.figures.iter().filter(|(key, _)| held(key)).map(|(_, figures)| figures.clone()).collect_vec()
     }
 
     /// Returns how much a holder has used its devices so far.
@@ -441,7 +441,7 @@ fn choose(
     previous: &[Assigned],
     name: &dyn Fn(&str) -> String,
 ) -> Result<Chosen> {
-    let kinds: Vec<DeviceKind> = inventory.kinds.iter().map(Kind::plain).collect();
+    let kinds: Vec<DeviceKind> = inventory.kinds.iter().map(Kind::plain).collect_vec();
     // Requests that may get integrated graphics name them: the cluster's scheduler has chosen the devices.
     let stand_ins = StandIns { parts: true, graphics: false };
     let pool = Pool { kinds: &kinds, warnings: &inventory.warnings, previous, name, stand_ins, exclusive: false };

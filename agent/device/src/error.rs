@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use hoist_toolbox::Collect;
+
 /// A device operation that failed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
@@ -71,5 +73,5 @@ fn in_brackets(text: &str) -> String {
 }
 
 fn listed(paths: &[PathBuf]) -> String {
-    paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" and ")
+    paths.iter().map(|path| path.display().to_string()).collect_vec().join(" and ")
 }

@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 const MAGIC: &[u8] = b"glibc-ld.so.cache1.1";
 /// Files from glibc before 2.32 begin with an older format.
@@ -134,7 +134,7 @@ impl LoaderCache {
             }
             entries.extend(entry.hwcap.to_le_bytes());
         }
-        let hwcaps: Vec<u32> = self.hwcaps.iter().map(|name| add(name)).collect();
+        let hwcaps: Vec<u32> = self.hwcaps.iter().map(|name| add(name)).collect_vec();
         let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let extension = if hwcaps.is_empty() { 0 } else { (begin + strings.len()).next_multiple_of(4) };
         let mut file = MAGIC.to_vec();

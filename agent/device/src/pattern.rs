@@ -1,5 +1,7 @@
 //! Finds devices by a pattern: a kind, one or all devices of a kind, or a class that specifications define.
 
+use hoist_toolbox::Collect;
+
 use crate::Devices;
 use crate::inventory::{Device, Inventory, Kind, Source};
 
@@ -32,7 +34,7 @@ impl Devices {
                 .kinds
                 .iter()
                 .flat_map(|kind| kind.devices.iter().map(|device| format!("{}={}", kind.name, device.short())))
-                .collect();
+                .collect_vec();
             let there = if there.is_empty() { "none".to_owned() } else { there.join(", ") };
             let problems: String = inventory.warnings.iter().map(|warning| format!("; {warning}")).collect();
             format!("there are {there}{problems}")
@@ -49,12 +51,12 @@ fn named(inventory: &Inventory, pattern: &str) -> Option<Named> {
     let found: Vec<(&Kind, &Device, String)> = match pattern.split_once('=') {
         Some((kind, "*")) => {
             let kind = of_kind(kind)?;
-            kind.devices.iter().map(|device| (kind, device, device.name.clone())).collect()
+            kind.devices.iter().map(|device| (kind, device, device.name.clone())).collect_vec()
         }
         // NVIDIA's guides use this name, which its specifications define. Without one, it has the same meaning.
         Some((kind, "all")) if of_kind(kind).is_some_and(has_all) => {
             let kind = of_kind(kind)?;
-            kind.devices.iter().map(|device| (kind, device, "all".to_owned())).collect()
+            kind.devices.iter().map(|device| (kind, device, "all".to_owned())).collect_vec()
         }
         Some((kind, name)) => {
             let kind = of_kind(kind)?;
@@ -62,17 +64,19 @@ fn named(inventory: &Inventory, pattern: &str) -> Option<Named> {
             vec![(kind, device, name.to_owned())]
         }
         None => match of_kind(pattern) {
-            Some(kind) => kind.devices.first().map(|device| (kind, device, device.name.clone())).into_iter().collect(),
+            Some(kind) => {
+                kind.devices.first().map(|device| (kind, device, device.name.clone())).into_iter().collect_vec()
+            }
             None => {
                 let all = inventory.kinds.iter().flat_map(|kind| kind.devices.iter().map(move |device| (kind, device)));
                 all.filter(|(_, device)| device.annotations.get(CLASS).is_some_and(|class| class == pattern))
                     .map(|(kind, device)| (kind, device, device.name.clone()))
-                    .collect()
+                    .collect_vec()
             }
         },
     };
     let allowed = |device: &Device| device.annotations.get(ALLOWED).is_some_and(|said| said == "true");
-    let mut names: Vec<String> = found.iter().map(|(kind, _, name)| format!("{}={name}", kind.name)).collect();
+    let mut names: Vec<String> = found.iter().map(|(kind, _, name)| format!("{}={name}", kind.name)).collect_vec();
     names.dedup();
     (!found.is_empty()).then(|| Named { names, allowed: found.iter().all(|(_, device, _)| allowed(device)) })
 }

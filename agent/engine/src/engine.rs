@@ -13,7 +13,10 @@ use hoist_network::Networks;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, DeviceKind, DeviceUse};
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
-use hoist_toolbox::task::{self, Tracked};
+use hoist_toolbox::{
+    Collect,
+    task::{self, Tracked},
+};
 use hoist_toolbox::{SortedMap, blocking};
 use hoist_volume::Volumes;
 use tokio_util::sync::CancellationToken;
@@ -183,7 +186,7 @@ impl Engine {
             let record = self.inner.registry.find(&holder).ok()?.record();
             Some((record.effective.labels.get(known)?.clone(), used))
         };
-        uses.into_iter().filter_map(labelled).collect()
+        uses.into_iter().filter_map(labelled).collect_vec()
     }
 
     /// Connects to a port in a container. The port need not be published, and may be open on a loopback address only.

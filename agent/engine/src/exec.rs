@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hoist_proto::id::ExecId;
 use hoist_proto::spec::Security;
 use hoist_runtime::supervisor::{Reply, Request};
-use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{Collect, task::Tracked};
 use tokio::io::unix::AsyncFd;
 
 use crate::container::{Exec, Handle};
@@ -164,7 +164,7 @@ impl Run {
         let record = engine.with_link_variables(&record).await.unwrap_or(record);
         let root = {
             let snapshot = engine.options.images.snapshot(handle.id.as_str()).await?;
-            Union::new(std::iter::once(snapshot.upper).chain(snapshot.lower).collect())
+            Union::new(std::iter::once(snapshot.upper).chain(snapshot.lower).collect_vec())
         };
         let user_text = spec.user.as_deref().filter(|user| !user.is_empty()).unwrap_or(&record.effective.user);
         let user = match &record.spec.run_as {
@@ -230,7 +230,7 @@ impl Run {
             ours[index] = Some(keep);
             theirs.push(give);
         }
-        let fds: Vec<_> = theirs.iter().map(AsFd::as_fd).collect();
+        let fds = theirs.iter().map(AsFd::as_fd).collect_vec();
         channel.say(&request, &fds).await?;
         drop(theirs);
         let (pid, _) = heard(&channel).await?;

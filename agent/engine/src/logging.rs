@@ -7,7 +7,7 @@ use hoist_proto::unit;
 use hoist_runtime::supervisor::{
     JournaldSettings, LogSettings, SendSettings, SendTarget, SyslogAddress, SyslogFormat, SyslogSettings, SyslogTls,
 };
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::{Collect, Order, SortedMap};
 
 use crate::record::Record;
 use crate::{EngineError, Result};
@@ -166,7 +166,7 @@ impl Details {
         let mut found = SortedMap::new();
         pick(&mut found, labels, &self.labels, self.labels_regex.as_deref(), "labels-regex")?;
         pick(&mut found, env, &self.env, self.env_regex.as_deref(), "env-regex")?;
-        Ok(found.into_iter().collect())
+        Ok(found.into_iter().collect_vec())
     }
 }
 
@@ -305,7 +305,7 @@ impl Options {
 }
 
 fn words(text: &str) -> Vec<String> {
-    text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect_vec()
 }
 
 fn boolean(text: &str) -> Result<bool, String> {

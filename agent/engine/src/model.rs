@@ -7,7 +7,7 @@ use hoist_proto::clock::Timestamp;
 use hoist_proto::id::{ContainerId, ExecId};
 use hoist_proto::spec::{ContainerSpec, Healthcheck, MountKind, PublishedPort, Resources, RestartPolicy};
 pub use hoist_runtime::launch::TerminalSize;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde::{Deserialize, Serialize};
 
 /// The result of [`Engine::create`](crate::Engine::create).
@@ -218,7 +218,7 @@ pub struct SelinuxLabels {
 impl Container {
     /// Returns the entrypoint followed by the command.
     pub fn argv(&self) -> Vec<String> {
-        self.effective.entrypoint.iter().chain(&self.effective.command).cloned().collect()
+        self.effective.entrypoint.iter().chain(&self.effective.command).cloned().collect_vec()
     }
 }
 

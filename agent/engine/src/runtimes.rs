@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use hoist_runtime::supervisor::OtherRuntime;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::{EngineError, Result};
 
@@ -95,7 +95,7 @@ impl Runtimes {
         }
         let usual = || USUAL.contains(&name).then(|| OciRuntime { path: name.into(), args: Vec::new() });
         let Some(other) = known.or_else(usual) else {
-            let names = self.list().into_keys().collect::<Vec<_>>().join(", ");
+            let names = self.list().into_keys().collect_vec().join(", ");
             return Err(EngineError::InvalidParameter(format!(
                 "unknown or invalid runtime name: {name} (this daemon knows {names})"
             )));

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use hoist_proto::spec::{IpamPool, NetworkSpec};
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::{Collect, Order, SortedMap};
 
 use crate::error::Error;
 use crate::ident::fnv;
@@ -24,7 +24,7 @@ impl Taken {
     /// Returns the first subnet of a pool that overlaps no other, with one sort and one pass, however full the pool is.
     fn first_free(&self, pool: &Pool) -> Option<Subnet> {
         let all = self.networks.iter().chain(&self.routes).map(|(subnet, _)| *subnet);
-        let mut others: Vec<Subnet> = all.filter(|subnet| subnet.overlaps(pool.base)).collect();
+        let mut others: Vec<Subnet> = all.filter(|subnet| subnet.overlaps(pool.base)).collect_vec();
         others.order();
         let mut free = pool.base.parts(pool.size).next()?;
         for other in others {

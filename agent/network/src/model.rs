@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use hoist_proto::spec::{self, IpamPool, NetworkSpec, PortSpec, PublishedPort};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use crate::key::NodeKey;
@@ -114,7 +114,7 @@ impl Network {
         if self.spec.config_only {
             self.spec.ipam.pools.clone()
         } else {
-            self.subnets.iter().map(IpamPool::from).collect()
+            self.subnets.iter().map(IpamPool::from).collect_vec()
         }
     }
 

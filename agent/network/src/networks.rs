@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use hoist_proto::spec::{NetworkSpec, PortSpec, PublishedPort, VirtualService};
-use hoist_toolbox::Order;
 use hoist_toolbox::blocking;
 use hoist_toolbox::task;
+use hoist_toolbox::{Collect, Order};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::core::Core;
@@ -249,7 +249,7 @@ impl Networks {
         let id = network_id.to_owned();
         self.ask(move |core| {
             let all = core.records().flat_map(|r| &r.endpoints).filter(|e| e.network == id);
-            let mut all: Vec<Endpoint> = all.cloned().collect();
+            let mut all: Vec<Endpoint> = all.cloned().collect_vec();
             all.order_by(|a, b| a.container.cmp(&b.container));
             all
         })
@@ -275,7 +275,7 @@ impl Networks {
                 sandbox: core.sandbox(container).ok().map(|sandbox| sandbox.path),
             }
         };
-        self.ask(move |core| containers.iter().map(|container| of(core, container)).collect()).await
+        self.ask(move |core| containers.iter().map(|container| of(core, container)).collect_vec()).await
     }
 
     /// Sets up a container's sandbox, networks, ports and name service in one call; if a step fails, everything is

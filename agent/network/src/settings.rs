@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use hoist_proto::spec::{ENCRYPTED, NetworkSpec};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::error::Error;
 
@@ -109,7 +109,7 @@ impl EndpointSettings {
                 "com.docker.network.endpoint.sysctls" => {
                     for assignment in value.split(',').filter(|a| !a.is_empty()) {
                         let (name, to) = assignment.split_once('=').ok_or_else(|| wrong("expected name=value"))?;
-                        let parts: Vec<&str> = name.split('.').collect();
+                        let parts: Vec<&str> = name.split('.').collect_vec();
                         // Only settings of this interface are allowed, because others belong to the container.
                         let of_interface = matches!(parts[..],
                             ["net", "ipv4" | "ipv6" | "mpls", "conf" | "neigh" | "input", "IFNAME", ref rest @ ..]

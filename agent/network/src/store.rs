@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use fs_err as fs;
 use hoist_proto::spec::PublishedPort;
-use hoist_toolbox::Order;
 use hoist_toolbox::Replace;
 use hoist_toolbox::json;
+use hoist_toolbox::{Collect, Order};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -75,7 +75,7 @@ impl Store {
 
     /// Returns the containers that have a pinned namespace, or another file in its place.
     pub(crate) fn namespaces(&self) -> Result<Vec<String>, Error> {
-        Ok(names(&self.namespaces).map_err(Error::State)?.collect())
+        Ok(names(&self.namespaces).map_err(Error::State)?.collect_vec())
     }
 
     pub(crate) fn save_network(&self, network: &Network) -> Result<(), Error> {

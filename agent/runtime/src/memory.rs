@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use hoist_toolbox::Collect;
+
 /// Limits the number of the allocator's arenas: the daemon has many sleeping threads, and each arena holds on to the
 /// memory that was freed in it.
 pub fn few_arenas() {
@@ -53,7 +55,7 @@ struct Mapping<'a> {
 fn mappings(smaps: &str) -> Vec<Mapping<'_>> {
     let mut found: Vec<Mapping<'_>> = Vec::new();
     for line in smaps.lines() {
-        let words: Vec<&str> = line.split_whitespace().collect();
+        let words: Vec<&str> = line.split_whitespace().collect_vec();
         match words.as_slice() {
             ["Anonymous:", size, ..] => {
                 if let Some(last) = found.last_mut() {
@@ -84,7 +86,7 @@ fn unchanged(smaps: &str, inside: usize) -> Vec<(usize, usize)> {
     let own = all.iter().find(|one| (one.from..one.to).contains(&inside)).map(|one| one.file);
     let Some(own) = own.filter(|(_, inode)| *inode != "0") else { return Vec::new() };
     let fits = |one: &&Mapping<'_>| one.file == own && one.is_unchanged && matches!(one.access, "r--p" | "r-xp");
-    all.iter().filter(fits).map(|one| (one.from, one.to - one.from)).collect()
+    all.iter().filter(fits).map(|one| (one.from, one.to - one.from)).collect_vec()
 }
 
 /// Returns how many freed bytes the allocator holds, including pages that were already returned to the kernel.

@@ -14,7 +14,7 @@ use hoist_proto::{
         AttachRequest, DetachRequest, FindNetworkRequest, KeepAttachmentsRequest, dispatcher_client::DispatcherClient,
     },
 };
-use hoist_toolbox::task;
+use hoist_toolbox::{Collect, task};
 use hoist_toolbox::{SortedSet, json};
 use tonic::Status;
 
@@ -80,7 +80,7 @@ impl OnEngine {
             known.extend(containers);
             containers = known.clone();
         }
-        let request = KeepAttachmentsRequest { session_id, containers: containers.into_iter().collect() };
+        let request = KeepAttachmentsRequest { session_id, containers: containers.into_iter().collect_vec() };
         if let Err(error) = client.keep_attachments(request).await {
             tracing::warn!("cannot report the containers on networks that span nodes: {}", error.message());
         }
@@ -137,7 +137,7 @@ impl WideNetworks for OnEngine {
             self.inner.attachments.note(&asked.container);
             let answer = client.attach(request).await.map_err(told)?.into_inner();
             let addresses = answer.addresses.iter().map(|text| text.parse::<IpAddr>());
-            addresses.collect::<Result<_, _>>().map_err(|error| format!("invalid address: {error}"))
+            addresses.try_collect_vec().map_err(|error| format!("invalid address: {error}"))
         })
     }
 

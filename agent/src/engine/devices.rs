@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use hoist_proto::spec::{ContainerSpec, DeviceMapping, DeviceRequest, Task, Ulimit};
+use hoist_toolbox::Collect;
 use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capabilities};
 
@@ -24,7 +25,7 @@ pub(super) fn bind(spec: &mut ContainerSpec, task: &Task) {
         *request = DeviceRequest {
             driver: Some(first.kind.clone()),
             count: None,
-            device_ids: given().map(|device| device.name.clone()).collect(),
+            device_ids: given().map(|device| device.name.clone()).collect_vec(),
             ..std::mem::take(request)
         };
     }
@@ -66,7 +67,7 @@ pub(super) fn are_of(container: &ContainerSpec, task: &Task) -> bool {
 }
 
 fn text(task: &Task) -> String {
-    let names: Vec<String> = task.devices.iter().map(|device| format!("{}={}", device.kind, device.name)).collect();
+    let names: Vec<String> = task.devices.iter().map(|device| format!("{}={}", device.kind, device.name)).collect_vec();
     names.join(",")
 }
 

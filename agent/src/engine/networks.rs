@@ -5,7 +5,7 @@ use hoist_proto::{
     id::{NetworkId, NodeId},
     spec::{ClusterNetwork, NetworkMember, VirtualService},
 };
-use hoist_toolbox::{SortedMap, chain};
+use hoist_toolbox::{Collect, SortedMap, chain};
 
 use super::OnEngine;
 use crate::NetworkChanges;
@@ -32,7 +32,7 @@ impl OnEngine {
     pub(super) async fn fill_networks(&self) {
         let spanning: Vec<ClusterNetwork> = {
             let known = self.inner.records.known();
-            known.assigned.networks.values().filter(|network| network.spans_nodes()).cloned().collect()
+            known.assigned.networks.values().filter(|network| network.spans_nodes()).cloned().collect_vec()
         };
         // The mesh has the ports of the last daemon. If its records are lost, nothing would ever close them.
         let networks = self.inner.engine.networks();
@@ -104,7 +104,7 @@ async fn apply(
     for (id, change) in changes.of {
         let Some(name) = known.get(&id).map(|record| record.spec.name.as_str()) else { continue };
         note(name, networks.change_services(name, change.services, change.services_gone).await);
-        let peers = change.come.into_iter().map(|member| peer(member, own)).collect();
+        let peers = change.come.into_iter().map(|member| peer(member, own)).collect_vec();
         note(name, networks.change_peers(name, peers, change.gone).await);
     }
 }
@@ -117,7 +117,7 @@ async fn fill(
     (members, services): (Vec<NetworkMember>, Vec<VirtualService>),
 ) {
     // Members first: a service without them refuses connections, and those of an earlier daemon are in use.
-    let peers = members.into_iter().map(|member| peer(member, own)).collect();
+    let peers = members.into_iter().map(|member| peer(member, own)).collect_vec();
     note(name, networks.replace_peers(name, peers).await);
     note(name, networks.replace_services(name, services).await);
 }

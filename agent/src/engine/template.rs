@@ -5,7 +5,7 @@
 //! and `config`. Anything else is an error that names it, and is never left in the text.
 
 use hoist_proto::spec::{ContainerSpec, Task};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 /// A function that returns the result of a template's function, given that function's name and its argument.
 type Functions<'a> = dyn Fn(&str, &str) -> Option<String> + Sync + 'a;
@@ -71,7 +71,7 @@ impl<'a> Values<'a> {
             return Ok(value.clone());
         }
         let words = words(inside).ok_or_else(unknown)?;
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let words: Vec<&str> = words.iter().map(String::as_str).collect_vec();
         match words.as_slice() {
             ["index", ".Service.Labels", label] => Ok(self.labels.get(*label).cloned().unwrap_or_default()),
             [name @ ("env" | "secret" | "config"), argument] => {

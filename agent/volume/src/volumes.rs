@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use hoist_proto::clock::{Clock, SystemClock};
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::VolumeSpec;
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use hoist_toolbox::{Replace, SortedMap, SortedSet};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
@@ -121,7 +121,7 @@ impl Volumes {
 
     /// Returns all volumes, sorted by name.
     pub fn list(&self) -> Vec<Volume> {
-        self.entries().values().map(Entry::seen).collect()
+        self.entries().values().map(Entry::seen).collect_vec()
     }
 
     /// Removes a volume and its files.
@@ -132,7 +132,7 @@ impl Volumes {
         let mut entries = self.entries();
         let entry = entries.get(name).ok_or_else(|| Error::NotFound(name.into()))?;
         if !entry.users.is_empty() {
-            let users = entry.users.iter().map(|id| id.get(..12).unwrap_or(id).to_owned()).collect();
+            let users = entry.users.iter().map(|id| id.get(..12).unwrap_or(id).to_owned()).collect_vec();
             return Err(Error::InUse { name: name.into(), users });
         }
         local::unmount(&entry.volume.mountpoint)?;
@@ -231,7 +231,7 @@ impl Volumes {
 
 impl Entry {
     fn seen(&self) -> Volume {
-        Volume { users: self.users.iter().cloned().collect(), ..self.volume.clone() }
+        Volume { users: self.users.iter().cloned().collect_vec(), ..self.volume.clone() }
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use hoist_build::{Attestations, CacheLocation, Provenance, dockerfile::is_dockerfile};
 use hoist_proto::{spec::Resources, unit};
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::{Collect, SortedMap, json};
 use serde::Deserialize;
 
 use super::{graph, words::control::Definition};
@@ -142,9 +142,9 @@ fn attribute(wish: &mut Wish, key: &str, value: String, inputs: &Inputs) -> Resu
             None => files.remote = Some(value),
         },
         "target" => order.target = Some(value),
-        "platform" => order.platforms = list(&value).map(str::to_owned).collect(),
+        "platform" => order.platforms = list(&value).map(str::to_owned).collect_vec(),
         "no-cache" if value.is_empty() => order.no_cache = true,
-        "no-cache" => order.no_cache_filter = list(&value).map(str::to_owned).collect(),
+        "no-cache" => order.no_cache_filter = list(&value).map(str::to_owned).collect_vec(),
         "image-resolve-mode" => {
             order.pull = match value.as_str() {
                 "pull" => true,

@@ -10,7 +10,7 @@ use futures_util::{Stream, StreamExt, stream};
 use hoist_build::{Attestations, BuildResult, PruneOptions, dockerfile::describe::Description};
 use hoist_image::RemoveOptions;
 use hoist_link::Connection;
-use hoist_toolbox::{SortedMap, task::Tracked};
+use hoist_toolbox::{Collect, SortedMap, task::Tracked};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, service::Routes, transport::Server};
@@ -195,7 +195,7 @@ fn wish(request: &SolveRequest, question: Question) -> Result<Wish, String> {
     let mut wish = attributes::frontend(question.attributes, &question.inputs)?;
     let map =
         |attrs: &std::collections::HashMap<String, String>| attrs.clone().into_iter().collect::<SortedMap<_, _>>();
-    let mut exporters: Vec<_> = request.exporters.iter().map(|one| (one.r#type.clone(), map(&one.attrs))).collect();
+    let mut exporters = request.exporters.iter().map(|one| (one.r#type.clone(), map(&one.attrs))).collect_vec();
     if exporters.is_empty() && !request.exporter.is_empty() {
         exporters.push((request.exporter.clone(), map(&request.exporter_attrs)));
     }
@@ -387,7 +387,7 @@ impl Control for Service {
                 shared: entry.shared,
                 parents: entry.parents,
             })
-            .collect();
+            .collect_vec();
         Ok(tonic::Response::new(DiskUsageResponse { record }))
     }
 
@@ -408,13 +408,13 @@ impl Control for Service {
         if !filter.is_empty() {
             let with_shared = request.all || filter.picks_shared();
             let picked = before.iter().filter(|entry| filter.fits(entry) && (with_shared || !entry.shared));
-            options.ids = picked.map(|entry| entry.id.clone()).collect();
+            options.ids = picked.map(|entry| entry.id.clone()).collect_vec();
             if options.ids.is_empty() {
                 return Ok(tonic::Response::new(Box::pin(stream::empty::<Result<UsageRecord, Status>>())));
             }
         }
         let report = self.state.builds.door.prune(options).await.map_err(|error| Status::internal(error.message()))?;
-        let removed: Vec<_> = before
+        let removed = before
             .into_iter()
             .filter(|entry| report.removed.contains(&entry.id))
             .map(|entry| {
@@ -426,7 +426,7 @@ impl Control for Service {
                     ..UsageRecord::default()
                 })
             })
-            .collect();
+            .collect_vec();
         Ok(tonic::Response::new(Box::pin(stream::iter(removed))))
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{HashMap, VecDeque};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use hoist_build::context::{ContextStore, Entry, EntryKind, Lease, Manifest};
-use hoist_toolbox::{SortedMap, task};
+use hoist_toolbox::{Collect, SortedMap, task};
 use tokio::{
     io::AsyncWriteExt,
     sync::mpsc::{Sender, channel},
@@ -178,7 +178,8 @@ pub async fn directory(
     }
     let key = format!("session:{}:{}", session.shared_key, part.name);
     let (store, manifest) = (store.clone(), Manifest { entries });
-    let sizes: Vec<(String, u64)> = manifest.entries.iter().map(|entry| (entry.path.clone(), size(entry))).collect();
+    let sizes: Vec<(String, u64)> =
+        manifest.entries.iter().map(|entry| (entry.path.clone(), size(entry))).collect_vec();
     let incoming = task::spawn_blocking(move || store.begin(&key, manifest)).await.map_err(stopped)??;
     let missing = incoming.missing();
     let (reader, mut writer) = tokio::io::duplex(512 << 10);

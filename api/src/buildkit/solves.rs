@@ -8,8 +8,8 @@ use std::{
 
 use hoist_build::BuildResult;
 use hoist_proto::clock::Timestamp as Moment;
-use hoist_toolbox::Order;
 use hoist_toolbox::task;
+use hoist_toolbox::{Collect, Order};
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -200,8 +200,7 @@ impl Solves {
     pub fn end(&self, solve: &Arc<Solve>, end: End) {
         let mut solves = self.solves();
         solve.told.send_modify(|told| told.end = Some(end));
-        let mut ended: Vec<_> =
-            solves.iter().filter_map(|(name, solve)| Some((solve.ended()?.at, name.clone()))).collect();
+        let mut ended = solves.iter().filter_map(|(name, solve)| Some((solve.ended()?.at, name.clone()))).collect_vec();
         ended.order();
         for (_, name) in ended.iter().rev().skip(KEPT) {
             solves.remove(name);
@@ -218,7 +217,7 @@ impl Solves {
 
     /// Returns all builds that are running or kept, the last one first.
     pub fn all(&self) -> Vec<Arc<Solve>> {
-        let mut all: Vec<_> = self.solves().values().cloned().collect();
+        let mut all = self.solves().values().cloned().collect_vec();
         all.order_by_key(|solve| std::cmp::Reverse(solve.began));
         all
     }

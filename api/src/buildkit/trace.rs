@@ -9,7 +9,7 @@ use axum::{
 };
 use base64::Engine as _;
 use bytes::Bytes;
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::{Collect, SortedMap, json};
 use prost::Message;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -118,8 +118,8 @@ fn wish(headers: &HeaderMap, query: &Params) -> Result<Wish, ApiError> {
         }
         None => None,
     };
-    let mut exporters: Vec<_> =
-        exporters.into_iter().flatten().map(|one| (one.r#type, one.attrs.unwrap_or_default())).collect();
+    let mut exporters =
+        exporters.into_iter().flatten().map(|one| (one.r#type, one.attrs.unwrap_or_default())).collect_vec();
     if exporters.is_empty() {
         exporters.push(("moby".to_owned(), SortedMap::new()));
     }

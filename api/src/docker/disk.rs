@@ -4,7 +4,7 @@ use axum::extract::State as With;
 use hoist_engine::{Container, ListOptions};
 use hoist_image::{ImageSummary, ListFilter};
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 
 use super::{containers::list::sized_summary, images, volumes};
 use crate::json::Json;
@@ -160,7 +160,7 @@ async fn volumes_usage(state: &State) -> Result<(Vec<Volume>, Usage<Volume>), Ap
             let size = volumes.size(&volume.name).map_or(-1, signed);
             (volume, size)
         };
-        Ok(volumes.list().into_iter().map(sized).collect::<Vec<_>>())
+        Ok(volumes.list().into_iter().map(sized).collect_vec())
     })
     .await?;
     let mut sum = Usage { total_count: signed(sized.len() as u64), ..Usage::default() };

@@ -10,7 +10,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hoist_engine::Actor;
 use hoist_manager::control::{FileChange, StoredFile};
 use hoist_proto::spec::DriverChoice;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::json::Json;
 use crate::{
@@ -33,7 +33,7 @@ pub async fn list<T: StoredFile>(With(state): With<State>, params: Params) -> Re
             && filters.any("names", |value| file.name() == value)
             && filters.labels(file.labels())
     };
-    Ok(Json(state.control()?.files::<T>().iter().filter(|file| fits(file)).map(|file| show(&**file)).collect()))
+    Ok(Json(state.control()?.files::<T>().iter().filter(|file| fits(file)).map(|file| show(&**file)).collect_vec()))
 }
 
 pub async fn inspect<T: StoredFile>(
@@ -127,7 +127,7 @@ where
     let name = state.control()?.file::<T>(&id)?.name().to_owned();
     let (new, services) = state.control()?.rotate_file::<T>(&id, data).await?;
     publish::<T>(&state, "update", &new.to_string(), &name);
-    Ok(Json(dto::Rotated { id: new.to_string(), services: services.iter().map(ToString::to_string).collect() }))
+    Ok(Json(dto::Rotated { id: new.to_string(), services: services.iter().map(ToString::to_string).collect_vec() }))
 }
 
 pub async fn remove<T: StoredFile>(With(state): With<State>, Path(id): Path<String>) -> Result<StatusCode, ApiError>

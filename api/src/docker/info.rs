@@ -2,7 +2,7 @@
 
 use axum::extract::State as With;
 use hoist_engine::{ListOptions, OciRuntime, Status};
-use hoist_toolbox::{SortedMap, blocking};
+use hoist_toolbox::{Collect, SortedMap, blocking};
 
 use super::ping;
 use crate::json::Json;
@@ -52,7 +52,7 @@ pub async fn info(
         driver: "overlay2".to_owned(),
         driver_status: std::iter::once(("Supports d_type".to_owned(), "true".to_owned()))
             .chain(facts.rootless.iter().map(|mapping| ("User IDs".to_owned(), mapping.clone())))
-            .collect(),
+            .collect_vec(),
         plugins: Plugins {
             volume: vec!["local".to_owned()],
             network: ["bridge", "host", "ipvlan", "macvlan", "null"].map(str::to_owned).to_vec(),
@@ -114,7 +114,7 @@ pub async fn info(
             .address_pools
             .iter()
             .map(|(base, size)| AddressPool { base: base.clone(), size: *size })
-            .collect(),
+            .collect_vec(),
         firewall_backend: (version >= ApiVersion(1, 49)).then(|| Firewall { driver: "nftables".to_owned() }),
         cdi_spec_dirs: devices.spec_dirs,
         discovered_devices: (version >= ApiVersion(1, 50)).then_some(devices.discovered),
@@ -126,7 +126,7 @@ pub async fn info(
             .into_iter()
             .chain(devices.warnings)
             .chain(state.engine.selinux_warning().map(str::to_owned))
-            .collect(),
+            .collect_vec(),
     }))
 }
 
@@ -145,7 +145,7 @@ struct Devices {
 /// Lists CDI devices by every name that requests may use, and counts declared devices by kind.
 async fn devices(state: &State) -> Result<Devices, ApiError> {
     let devices = state.engine.devices().clone();
-    let spec_dirs = devices.spec_dirs().iter().map(|dir| dir.to_string_lossy().into_owned()).collect();
+    let spec_dirs = devices.spec_dirs().iter().map(|dir| dir.to_string_lossy().into_owned()).collect_vec();
     let inventory = blocking(move || devices.inventory()).await;
     let (mut discovered, mut generic) = (Vec::new(), Vec::new());
     for kind in &inventory.kinds {
@@ -178,7 +178,7 @@ fn registries(insecure: &[String], mirrors: &[String]) -> RegistryConfig {
     }
     let loopback = ["::1/128".to_owned(), "127.0.0.0/8".to_owned()];
     RegistryConfig {
-        insecure_registry_cidrs: networks.into_iter().cloned().chain(loopback).collect(),
+        insecure_registry_cidrs: networks.into_iter().cloned().chain(loopback).collect_vec(),
         index_configs,
         mirrors: mirrors.to_vec(),
     }
@@ -224,7 +224,7 @@ impl Host {
             // Lines of `name hierarchy cgroups enabled`.
             let table = read("/proc/cgroups");
             let names = table.lines().filter(|line| line.ends_with('1')).filter_map(|line| line.split('\t').next());
-            (names.collect::<Vec<_>>().join(" "), "1")
+            (names.collect_vec().join(" "), "1")
         } else {
             (unified, "2")
         };

@@ -11,7 +11,7 @@ use axum::{
 use hoist_engine::Actor;
 use hoist_network::{Endpoint, Network, Subnet};
 use hoist_proto::spec::{IpamPool, IpamSpec, NetworkSpec, OVERLAY};
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use crate::json::Json;
 use crate::{
@@ -150,7 +150,7 @@ fn show_ipam(spec: &IpamSpec, pools: &[IpamPool]) -> dto::Ipam {
     dto::Ipam {
         driver: if spec.driver.is_empty() { "default".to_owned() } else { spec.driver.clone() },
         options: (!spec.options.is_empty()).then(|| spec.options.clone()),
-        config: pools.iter().map(config).collect(),
+        config: pools.iter().map(config).collect_vec(),
     }
 }
 

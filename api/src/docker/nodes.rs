@@ -6,6 +6,7 @@ use axum::{
 };
 use hoist_engine::Actor;
 use hoist_proto::spec::Node;
+use hoist_toolbox::Collect;
 use serde_json::Value;
 
 use super::swarm::manager;
@@ -30,7 +31,7 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<V
             })
     };
     let nodes = control.nodes();
-    Ok(Json(nodes.iter().filter(|node| fits(node)).map(|node| translate::node(node, leader)).collect()))
+    Ok(Json(nodes.iter().filter(|node| fits(node)).map(|node| translate::node(node, leader)).collect_vec()))
 }
 
 /// Returns this node's id for `self`, and other names unchanged.

@@ -8,7 +8,7 @@ use hoist_proto::{
     id::{NetworkId, ServiceId},
     spec::{ClusterNetwork, Service, Task, TaskState},
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::json::Json;
 use crate::{
@@ -37,12 +37,12 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
         .get("service")
         .iter()
         .map(|name| control.service(name).map(|service| service.id.clone()))
-        .collect::<Result<_, _>>()?;
-    let nodes = filters.get("node").iter().map(|name| control.node_id(name)).collect::<Result<Vec<_>, _>>()?;
+        .try_collect_vec()?;
+    let nodes = filters.get("node").iter().map(|name| control.node_id(name)).try_collect_vec()?;
     let all = if services.is_empty() {
         control.tasks()
     } else {
-        services.iter().flat_map(|service| control.tasks_of(service)).collect()
+        services.iter().flat_map(|service| control.tasks_of(service)).collect_vec()
     };
     let known: SortedMap<ServiceId, Arc<Service>> =
         control.services().into_iter().map(|service| (service.id.clone(), service)).collect();
@@ -56,7 +56,7 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
     let networks = networks(&control);
     let is_job = |task: &Task| known.get(&task.service).is_some_and(|service| service.spec.mode.is_job());
     let shown = all.iter().filter(|task| fits(task)).map(|task| task::task(task, is_job(task), &networks));
-    Ok(Json(shown.collect()))
+    Ok(Json(shown.collect_vec()))
 }
 
 /// Returns the networks that tasks can use, by id.

@@ -6,7 +6,7 @@ use axum::{
 };
 use hoist_engine::Actor;
 use hoist_proto::spec::VolumeSpec;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use hoist_volume::{PruneOptions, Volume, Volumes};
 
 use crate::json::Json;
@@ -34,7 +34,7 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<dto::
             && filters.labels(&volume.labels)
             && dangling.is_none_or(|dangling| volume.users.is_empty() == dangling)
     };
-    let volumes = volumes.iter().filter(|volume| fits(volume)).map(show).collect();
+    let volumes = volumes.iter().filter(|volume| fits(volume)).map(show).collect_vec();
     Ok(Json(dto::VolumeList { volumes, warnings: None }))
 }
 

@@ -12,7 +12,7 @@ use axum::{
 };
 use hoist_device::{Device, Kind};
 use hoist_proto::spec::{DeviceFigures, DeviceProcess, DeviceUse};
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use hoist_toolbox::{SortedMap, blocking};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -150,7 +150,7 @@ async fn show(state: &State, kind: &Kind, device: &Device, node: &str, figures: 
         });
     }
     let processes =
-        figures.iter().flat_map(|figures| &figures.processes).map(|process| who(process, &holders)).collect();
+        figures.iter().flat_map(|figures| &figures.processes).map(|process| who(process, &holders)).collect_vec();
     let facts = device.facts.clone();
     Shown {
         kind: kind.name.clone(),
@@ -175,7 +175,7 @@ async fn show(state: &State, kind: &Kind, device: &Device, node: &str, figures: 
         node: node.to_owned(),
         figures,
         processes,
-        nodes: device.edits.device_nodes.iter().map(|node| node.host().to_owned()).collect(),
+        nodes: device.edits.device_nodes.iter().map(|node| node.host().to_owned()).collect_vec(),
         holders,
     }
 }

@@ -12,7 +12,7 @@ use axum::{extract::State as With, http::Uri};
 use futures_util::{StreamExt, future::join_all, stream};
 use hoist_engine::{Container, ErrorKind, ListOptions, LogEntry, LogSearch, StreamKind};
 use hoist_proto::{id::ContainerId, label, spec::Node};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use crate::json::Json;
 use crate::{
@@ -62,7 +62,7 @@ struct Log {
 async fn here(state: &State, params: &Params, search: &Arc<LogSearch>) -> Result<Found, ApiError> {
     let labels = [("project", label::PROJECT), ("service", label::SERVICE)];
     let labels = labels.iter().filter_map(|(key, label)| params.text(key).map(|value| format!("{label}={value}")));
-    let options = ListOptions { all: true, labels: labels.collect() };
+    let options = ListOptions { all: true, labels: labels.collect_vec() };
     let log = |container: Container| Log {
         written: std::fs::metadata(&container.paths.log).and_then(|log| log.modified()).ok(),
         id: container.id,
@@ -85,7 +85,7 @@ async fn here(state: &State, params: &Params, search: &Arc<LogSearch>) -> Result
             (container, matches)
         }
     };
-    let searches: Vec<_> = containers.into_iter().map(one).collect();
+    let searches = containers.into_iter().map(one).collect_vec();
     let mut results = stream::iter(searches).buffer_unordered(at_once);
     while let Some((container, matches)) = results.next().await {
         match matches {

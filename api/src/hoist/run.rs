@@ -9,6 +9,7 @@ use axum::{
 use hoist_engine::{AttachOptions, Created, Engine, EngineError, RemoveOptions, WaitCondition, WaitResult};
 use hoist_image::{Credentials, PullPolicy};
 use hoist_proto::spec::ContainerSpec;
+use hoist_toolbox::Collect;
 use hyper::upgrade::OnUpgrade;
 use serde::Deserialize;
 
@@ -123,7 +124,7 @@ impl Job {
         let id = made.id.to_string();
         let what = What { done: "started", kind: "container", name: id.clone() };
         self.state.history.add(self.state.now(), self.peer.clone(), what);
-        let warnings = self.warnings.iter().cloned().chain(made.warnings).collect();
+        let warnings = self.warnings.iter().cloned().chain(made.warnings).collect_vec();
         // The container runs even if the client disconnects before the start.
         let _ = session.tell(&Event::Created { id: id.clone(), warnings }).await;
         let last = self.start_and_wait(&mut session, &id).await;

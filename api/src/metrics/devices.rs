@@ -1,7 +1,7 @@
 //! Metrics of devices that are measured, and of the containers that use them.
 
 use hoist_proto::spec::{DeviceFigures, DeviceUse};
-use hoist_toolbox::{SortedSet, blocking};
+use hoist_toolbox::{Collect, SortedSet, blocking};
 
 use super::Page;
 use crate::{State, error::ApiError};
@@ -53,7 +53,7 @@ pub(super) async fn write(page: &mut Page, state: &State) -> Result<(), ApiError
         return Ok(());
     }
     for (name, kind, help, value) in FIGURES {
-        let known: Vec<_> = measured.iter().filter_map(|one| Some((one, value(&one.figures)?))).collect();
+        let known = measured.iter().filter_map(|one| Some((one, value(&one.figures)?))).collect_vec();
         if known.is_empty() {
             continue;
         }

@@ -6,7 +6,7 @@ use hoist_proto::{
     id::NetworkId,
     spec::{ClusterNetwork, IpamPool, Task},
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde_json::{Value, json};
 
 use super::time;
@@ -16,10 +16,10 @@ pub fn attachments(task: &Task, networks: &SortedMap<NetworkId, Arc<ClusterNetwo
     let known = task.addresses.iter().filter_map(|given| Some((given, networks.get(&given.network)?)));
     let one = |(given, network): (&hoist_proto::spec::NetworkAddresses, &Arc<ClusterNetwork>)| {
         let pools = network.allocation.as_ref().map_or(&network.spec.ipam.pools, |allocation| &allocation.pools);
-        let addresses: Vec<String> = given.addresses.iter().map(|address| with_prefix(*address, pools)).collect();
+        let addresses: Vec<String> = given.addresses.iter().map(|address| with_prefix(*address, pools)).collect_vec();
         json!({ "Network": show(network, pools), "Addresses": addresses })
     };
-    known.map(one).collect()
+    known.map(one).collect_vec()
 }
 
 /// Formats an address with the prefix length of its subnet, such as `10.0.1.3/24`.
@@ -39,8 +39,8 @@ fn show(network: &ClusterNetwork, pools: &[IpamPool]) -> Value {
         let gateway = pool.gateway.map(|address| address.to_string());
         json!({ "Subnet": pool.subnet.clone().unwrap_or_default(), "Gateway": gateway.unwrap_or_default() })
     };
-    let configs: Vec<Value> = pools.iter().map(config).collect();
-    let asked: Vec<Value> = spec.ipam.pools.iter().map(config).collect();
+    let configs: Vec<Value> = pools.iter().map(config).collect_vec();
+    let asked: Vec<Value> = spec.ipam.pools.iter().map(config).collect_vec();
     let mut options = spec.options.clone();
     if let Some(allocation) = &network.allocation {
         let list = options.entry("com.docker.network.driver.overlay.vxlanid_list".to_owned());

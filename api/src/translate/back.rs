@@ -4,7 +4,7 @@ use hoist_engine::Container;
 use hoist_proto::spec::{
     ContainerSpec, Mount, MountKind, NamespaceMode, NetworkMode, Noted, PortSpec, RestartPolicy, SeccompChoice,
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::{
     dto::{
@@ -107,9 +107,7 @@ pub fn host_config(spec: &ContainerSpec) -> HostConfig {
         dns: spec.dns.clone(),
         dns_options: spec.dns_options.clone(),
         dns_search: spec.dns_search.clone(),
-        extra_hosts: list(
-            &spec.extra_hosts.iter().map(|(name, address)| format!("{name}:{address}")).collect::<Vec<_>>(),
-        ),
+        extra_hosts: list(&spec.extra_hosts.iter().map(|(name, address)| format!("{name}:{address}")).collect_vec()),
         group_add: list(&spec.group_add),
         ipc_mode: namespace(&spec.namespaces.ipc, "private"),
         links: list(&spec.links),
@@ -132,7 +130,7 @@ pub fn host_config(spec: &ContainerSpec) -> HostConfig {
                 .ulimits
                 .iter()
                 .map(|limit| dto::Ulimit { name: limit.name.clone(), hard: limit.hard, soft: limit.soft })
-                .collect::<Vec<_>>(),
+                .collect_vec(),
         ),
         ..HostConfig::default()
     };
@@ -145,7 +143,7 @@ pub fn host_config(spec: &ContainerSpec) -> HostConfig {
 fn resources(host: &mut HostConfig, spec: &ContainerSpec) {
     let limits = &spec.resources;
     let throttle = |list: &[(String, u64)]| {
-        Some(list.iter().map(|(path, rate)| dto::ThrottleDevice { path: path.clone(), rate: *rate }).collect())
+        Some(list.iter().map(|(path, rate)| dto::ThrottleDevice { path: path.clone(), rate: *rate }).collect_vec())
     };
     host.nano_cpus = limits.nano_cpus.map_or(0, signed);
     host.cpu_shares = limits.cpu_shares.map_or(0, signed);
@@ -166,7 +164,7 @@ fn resources(host: &mut HostConfig, spec: &ContainerSpec) {
             .blkio_weight_device
             .iter()
             .map(|(path, weight)| dto::WeightDevice { path: path.clone(), weight: *weight })
-            .collect(),
+            .collect_vec(),
     );
     host.blkio_device_read_bps = throttle(&limits.device_read_bps);
     host.blkio_device_write_bps = throttle(&limits.device_write_bps);
@@ -178,7 +176,7 @@ fn resources(host: &mut HostConfig, spec: &ContainerSpec) {
         path_in_container: device.container.clone(),
         cgroup_permissions: device.permissions.clone(),
     };
-    host.devices = Some(limits.devices.iter().map(device).collect());
+    host.devices = Some(limits.devices.iter().map(device).collect_vec());
     host.device_cgroup_rules = list(&limits.device_cgroup_rules);
     let request = |request: &hoist_proto::spec::DeviceRequest| dto::DeviceRequest {
         driver: request.driver.clone().unwrap_or_default(),
@@ -187,7 +185,7 @@ fn resources(host: &mut HostConfig, spec: &ContainerSpec) {
         capabilities: list(&request.capabilities),
         options: request.options.clone(),
     };
-    host.device_requests = list(&limits.device_requests.iter().map(request).collect::<Vec<_>>());
+    host.device_requests = list(&limits.device_requests.iter().map(request).collect_vec());
 }
 
 /// Distributes mounts over the fields that Docker's clients use for them: `Binds`, `Tmpfs` and `Mounts`.
@@ -288,7 +286,11 @@ pub(super) fn as_object(mount: &Mount) -> mounts::Mount {
     let tmpfs = mounts::TmpfsOptions {
         size_bytes: mount.tmpfs_size.map_or(0, signed),
         mode: mount.tmpfs_mode.map_or(0, i64::from),
-        options: mount.tmpfs_options.iter().map(|option| option.splitn(2, '=').map(str::to_owned).collect()).collect(),
+        options: mount
+            .tmpfs_options
+            .iter()
+            .map(|option| option.splitn(2, '=').map(str::to_owned).collect_vec())
+            .collect_vec(),
     };
     let image = mounts::ImageOptions { subpath };
     let kind = mount.kind;
@@ -324,7 +326,7 @@ fn paths(host: &mut HostConfig, spec: &ContainerSpec) {
     let shown = |given: &Option<Vec<String>>, default: &[&str]| match given {
         Some(list) => Some(list.clone()),
         None if open => None,
-        None => Some(default.iter().map(|path| (*path).to_owned()).collect()),
+        None => Some(default.iter().map(|path| (*path).to_owned()).collect_vec()),
     };
     host.masked_paths = shown(&security.masked_paths, &MASKED);
     host.readonly_paths = shown(&security.readonly_paths, &READONLY);

@@ -6,7 +6,7 @@ use hoist_proto::{
     clock::Timestamp,
     spec::{NetworkAttachment, NetworkMode},
 };
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::{Collect, Order, SortedMap};
 
 use super::{back, time};
 use crate::{
@@ -27,7 +27,7 @@ pub fn inspect(container: &Container, version: ApiVersion) -> Inspect {
         id: container.id.to_string(),
         created: time::moment(Some(container.created)),
         path: argv.next().unwrap_or_default(),
-        args: argv.collect(),
+        args: argv.collect_vec(),
         state: state(&container.state),
         image: container.image_id.clone(),
         resolv_conf_path: show(&container.paths.resolv_conf),
@@ -41,8 +41,7 @@ pub fn inspect(container: &Container, version: ApiVersion) -> Inspect {
         mount_label: container.selinux.mount.clone(),
         process_label: container.selinux.process.clone(),
         app_armor_profile: container.spec.security.apparmor.clone().unwrap_or_default(),
-        exec_ids: Some(container.execs.iter().map(ToString::to_string).collect::<Vec<_>>())
-            .filter(|ids| !ids.is_empty()),
+        exec_ids: Some(container.execs.iter().map(ToString::to_string).collect_vec()).filter(|ids| !ids.is_empty()),
         host_config: back::host_config(&container.spec),
         graph_driver: dto::GraphDriver { name: "overlay2".to_owned(), data: SortedMap::new() },
         size_rw: None,
@@ -84,7 +83,7 @@ fn state(state: &State) -> dto::State {
                     exit_code: result.exit_code,
                     output: result.output.clone(),
                 })
-                .collect(),
+                .collect_vec(),
         }),
     }
 }
@@ -112,7 +111,7 @@ pub fn mounts(container: &Container) -> Vec<MountPoint> {
             rw: mount.read_write,
             propagation: mount.propagation.clone(),
         })
-        .collect()
+        .collect_vec()
 }
 
 /// Returns the exposed ports, and where they are published.
@@ -164,7 +163,7 @@ fn wish(asked: &NetworkAttachment) -> EndpointSettings {
     let ipam = EndpointIpamConfig {
         ipv4_address: asked.ipv4.map(|address| address.to_string()).unwrap_or_default(),
         ipv6_address: asked.ipv6.map(|address| address.to_string()).unwrap_or_default(),
-        link_local_ips: asked.link_local.iter().map(ToString::to_string).collect(),
+        link_local_ips: asked.link_local.iter().map(ToString::to_string).collect_vec(),
     };
     EndpointSettings {
         ipam_config: (ipam != EndpointIpamConfig::default()).then_some(ipam),

@@ -6,7 +6,7 @@ use hoist_proto::spec::{
     EndpointMode, FailureAction, Logging, NetworkAttachment, NetworkMode, Placement, PlacementStrategy, PortSpec,
     PublishMode, Resources, RestartCondition, ServiceMode, ServiceRestart, ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::{
     create::{parsed, text},
@@ -55,7 +55,7 @@ fn definition(body: dto::ServiceSpec, predefined: &SortedMap<String, String>) ->
         "dnsrr" => EndpointMode::Dnsrr,
         other => return Err(ApiError::bad_request(format!("unknown endpoint mode {other:?}: expected vip or dnsrr"))),
     };
-    container.ports = endpoint.ports.into_iter().map(port).collect::<Result<_, _>>()?;
+    container.ports = endpoint.ports.into_iter().map(port).try_collect_vec()?;
     spec.task.restart = Some(restart(template.restart_policy.unwrap_or_default(), job)?);
     let strategy = PlacementStrategy::of_labels(&spec.labels).map_err(ApiError::bad_request)?;
     spec.task.placement = Placement { strategy, ..placement(template.placement.unwrap_or_default()) };
@@ -258,10 +258,10 @@ fn placement(placement: dto::Placement) -> Placement {
             .into_iter()
             .filter_map(|preference| preference.spread)
             .map(|spread| spread.spread_descriptor)
-            .collect(),
+            .collect_vec(),
         max_replicas_per_node: (placement.max_replicas > 0)
             .then(|| u32::try_from(placement.max_replicas).unwrap_or(u32::MAX)),
-        platforms: placement.platforms.into_iter().map(platform).filter(|text| !text.is_empty()).collect(),
+        platforms: placement.platforms.into_iter().map(platform).filter(|text| !text.is_empty()).collect_vec(),
         strategy: PlacementStrategy::default(),
     }
 }

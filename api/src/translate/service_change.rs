@@ -4,8 +4,8 @@
 //! contains. So the client's version is compared with the one that it was shown, and only the differences are applied.
 
 use hoist_proto::spec::ServiceSpec;
-use hoist_toolbox::Order;
 use hoist_toolbox::json;
+use hoist_toolbox::{Collect, Order};
 use serde_json::{Map, Value};
 
 use super::service_back;
@@ -87,7 +87,7 @@ fn drop_same(shown: &mut Value, asked: &mut Value) {
     for path in PARTS {
         let (Some(shown), Some(asked)) = (object(shown, path), object(asked, path)) else { return };
         let same = |key: &String| !KEPT.contains(&key.as_str()) && shown.get(key) == asked.get(key);
-        let same: Vec<String> = shown.keys().filter(|key| same(key)).cloned().collect();
+        let same: Vec<String> = shown.keys().filter(|key| same(key)).cloned().collect_vec();
         for key in same {
             shown.remove(&key);
             asked.remove(&key);
@@ -141,7 +141,7 @@ fn merge_items(base: &[Value], before: &[Value], after: Vec<Value>) -> Vec<Value
             None => new,
         }
     };
-    after.into_iter().map(one).collect()
+    after.into_iter().map(one).collect_vec()
 }
 
 /// Returns whether two entries describe the same mount, network, port or file.

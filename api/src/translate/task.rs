@@ -6,7 +6,7 @@ use hoist_proto::{
     id::NetworkId,
     spec::{ClusterNetwork, PublishMode, Task, TaskState},
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use serde_json::json;
 
@@ -40,7 +40,7 @@ pub fn task(task: &Task, job: bool, networks: &SortedMap<NetworkId, Arc<ClusterN
             .devices
             .iter()
             .map(|device| json!({ "NamedResourceSpec": { "Kind": device.kind, "Value": device.name } }))
-            .collect(),
+            .collect_vec(),
         status: dto::TaskStatus {
             timestamp: time::moment(Some(if status.state == TaskState::New { task.meta.created } else { status.at })),
             // Docker only calls a healthy task running.
@@ -81,7 +81,7 @@ fn host_ports(task: &Task) -> Vec<PortConfig> {
             published_port: port.host_port,
             publish_mode: "host".to_owned(),
         })
-        .collect();
+        .collect_vec();
     // There is one for each address family.
     ports.dedup();
     ports

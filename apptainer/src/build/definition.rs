@@ -1,6 +1,6 @@
 //! Parses definition files: headers such as `Bootstrap: docker`, and sections that begin with `%`.
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::container::app;
 
@@ -247,7 +247,7 @@ fn files(text: &str) -> Vec<(String, String)> {
         let mut words = words(line).into_iter();
         (words.next().unwrap_or_default(), words.next().unwrap_or_default())
     };
-    lines.map(pair).collect()
+    lines.map(pair).collect_vec()
 }
 
 /// Parses lines with a name, a space and a value.

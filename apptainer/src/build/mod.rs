@@ -15,7 +15,7 @@ use std::process::Command;
 
 use fs_err as fs;
 use hoist_image::Platform;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::args::{Build, Pull, Registry};
 use crate::container::plan::APT;
@@ -136,7 +136,7 @@ pub(crate) fn build(args: Build) -> Result<u8> {
         }
         source => text_of(source)?,
     };
-    let mut flags: Vec<String> = args.bind.iter().flat_map(|bind| ["--bind".into(), bind.clone()]).collect();
+    let mut flags: Vec<String> = args.bind.iter().flat_map(|bind| ["--bind".into(), bind.clone()]).collect_vec();
     flags.extend(args.mount.iter().flat_map(|mount| ["--mount".into(), mount.clone()]));
     flags.extend(
         [(args.nv, "--nv"), (args.rocm, "--rocm")].iter().filter(|(on, _)| *on).map(|(_, flag)| (*flag).into()),
@@ -408,7 +408,7 @@ fn script_text(section: &Section) -> String {
 /// Returns the command that runs a section's script: the shell, or the program given with `-c PROGRAM`.
 fn interpreter(section: &Section, path: &Path) -> Vec<String> {
     let path = path.display().to_string();
-    let options: Vec<String> = section.options.split_whitespace().map(str::to_owned).collect();
+    let options: Vec<String> = section.options.split_whitespace().map(str::to_owned).collect_vec();
     match &options[..] {
         [flag, program @ ..] if flag == "-c" && !program.is_empty() => [program, &[path]].concat(),
         options => [&["/bin/sh".to_owned(), "-ex".to_owned()], options, &[path]].concat(),

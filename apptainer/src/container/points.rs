@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
 use fs_err as fs;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use rustix::mount::{MountFlags, mount};
 
 use super::root::{NEW, bind, make_read_only};
@@ -42,7 +42,7 @@ impl Found {
 pub(crate) fn find(root: &Path, path: &Path) -> Result<Found> {
     let parts = |path: &Path| -> Vec<OsString> {
         let names = path.components().rev().filter(|part| matches!(part, Component::Normal(_) | Component::ParentDir));
-        names.map(|part| part.as_os_str().to_owned()).collect()
+        names.map(|part| part.as_os_str().to_owned()).collect_vec()
     };
     let (mut existing, mut links, mut left) = (PathBuf::new(), 0, parts(path));
     while let Some(part) = left.pop() {
@@ -101,7 +101,7 @@ pub(super) fn add(missing: &Missing) -> Result<()> {
         fs::create_dir_all(&copy)?;
         let mode = fs::metadata(&at)?.permissions().mode() | 0o700;
         fs::set_permissions(&copy, PermissionsExt::from_mode(mode))?;
-        let names: Vec<_> = fs::read_dir(&at)?.collect::<io::Result<_>>()?;
+        let names: Vec<_> = fs::read_dir(&at)?.try_collect_vec()?;
         if names.len() > MANY && overlay(&at, number).is_ok() {
             create(&at, places)?;
         } else {

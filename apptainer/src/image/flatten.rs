@@ -14,7 +14,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use hoist_image::decompress;
 use hoist_image::tarball::{Entry, EntryKind, TarReader, Time};
 use hoist_image::unpack::{SafeRoot, remove_tree};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::Errno;
 
@@ -237,7 +237,7 @@ impl Tree<'_> {
 
     fn finish(mut self) -> Result<()> {
         self.root.forget();
-        let mut directories: Vec<_> = self.directories.into_iter().collect();
+        let mut directories = self.directories.into_iter().collect_vec();
         // The deepest come first, because changes in a directory also change its time.
         directories.order_by(|one, other| other.0.cmp(&one.0));
         for (path, (mode, time)) in directories {

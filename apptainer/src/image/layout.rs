@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use hoist_image::{AnyManifest, Descriptor, ImageConfig, Index, Platform, decompress};
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -51,7 +51,7 @@ fn document<T: DeserializeOwned>(root: &Path, name: &str) -> Result<T> {
 /// Reads an image from the files of `docker save`; `name` selects one of several.
 pub(crate) fn docker(root: &Path, name: Option<&str>) -> Result<Fetched> {
     let images: Vec<DockerImage> = document(root, "manifest.json")?;
-    let names: Vec<String> = images.iter().flat_map(|image| image.repo_tags.iter().flatten().cloned()).collect();
+    let names: Vec<String> = images.iter().flat_map(|image| image.repo_tags.iter().flatten().cloned()).collect_vec();
     let has_name = |image: &&DockerImage| match name {
         Some(name) => image.repo_tags.iter().flatten().any(|tag| tag == name || tag.ends_with(&format!("/{name}"))),
         None => true,
@@ -60,7 +60,7 @@ pub(crate) fn docker(root: &Path, name: Option<&str>) -> Result<Fetched> {
     let (Some(image), None) = (chosen.next(), chosen.next()) else {
         return Err(Failure::new(format!("the archive has {} images; choose one: {}", images.len(), names.join(", "))));
     };
-    let layers = image.layers.iter().map(|layer| inside(root, layer)).collect::<Result<_>>()?;
+    let layers = image.layers.iter().map(|layer| inside(root, layer)).try_collect_vec()?;
     Ok(Fetched { layers, config: document(root, &image.config)? })
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn oci(root: &Path, tag: Option<&str>, platform: &Platform) -> Result
         match AnyManifest::parse(&text, Some(&entry.media_type))? {
             AnyManifest::Index(inner) => index = inner,
             AnyManifest::Image(manifest) => {
-                let layers = manifest.layers.iter().map(|layer| inside(root, &blob(layer))).collect::<Result<_>>()?;
+                let layers = manifest.layers.iter().map(|layer| inside(root, &blob(layer))).try_collect_vec()?;
                 let config: ImageConfig = document(root, &blob(&manifest.config))?;
                 return Ok(Fetched { layers, config });
             }

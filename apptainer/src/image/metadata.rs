@@ -5,7 +5,7 @@ use std::path::Path;
 
 use fs_err as fs;
 use hoist_image::ContainerConfig;
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::{Collect, SortedMap, json};
 
 use crate::container::script::{is_name, quoted};
 use crate::failure::Result;
@@ -122,10 +122,10 @@ fn variables(env: &[String]) -> String {
 
 /// Returns a script that starts the entrypoint with the arguments, or with the command if there are none.
 fn runscript(entrypoint: &[String], command: &[String]) -> String {
-    let words = |words: &[String]| words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ");
+    let words = |words: &[String]| words.iter().map(|word| quoted(word)).collect_vec().join(" ");
     let nothing = entrypoint.is_empty() && command.is_empty();
     let (entry, command) = (words(entrypoint), if nothing { quoted("/bin/sh") } else { words(command) });
-    let start = [&entry, "\"$@\""].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
+    let start = [&entry, "\"$@\""].into_iter().filter(|part| !part.is_empty()).collect_vec().join(" ");
     format!(
         "#!/bin/sh\nOCI_ENTRYPOINT={}\nOCI_CMD={}\n[ $# -gt 0 ] || set -- {command}\nexec {start}\n",
         quoted(&entry),

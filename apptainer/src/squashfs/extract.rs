@@ -12,7 +12,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::{Collect, Order, SortedMap};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
 
 use super::read::{Data, FileData, Inode, Kind};
@@ -167,7 +167,7 @@ fn plan(tree: &Tree, data: &Data) -> Result<Vec<Job>, SquashError> {
         jobs.push((tree.files[files[0]].data.start, Job::Files(None, files.to_vec())));
     }
     jobs.order_by_key(|(at, _)| *at);
-    Ok(jobs.into_iter().map(|(_, job)| job).collect())
+    Ok(jobs.into_iter().map(|(_, job)| job).collect_vec())
 }
 
 fn write_files(data: &Data, tree: &Tree) -> Result<(), SquashError> {
@@ -183,9 +183,9 @@ fn write_files(data: &Data, tree: &Tree) -> Result<(), SquashError> {
         Ok(())
     };
     std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..workers().min(jobs.len())).map(|_| scope.spawn(work)).collect();
+        let threads = (0..workers().min(jobs.len())).map(|_| scope.spawn(work)).collect_vec();
         // All of them must have ended before the process enters another user namespace.
-        let results: Vec<_> = threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect();
+        let results = threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect_vec();
         results.into_iter().try_for_each(|result| match result {
             Ok(result) => result,
             Err(panic) => std::panic::resume_unwind(panic),

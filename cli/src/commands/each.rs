@@ -3,6 +3,7 @@
 use std::future::Future;
 
 use futures_util::{FutureExt, StreamExt, future::LocalBoxFuture, stream};
+use hoist_toolbox::Collect;
 
 use crate::{
     Context, Exit, Outcome,
@@ -69,7 +70,7 @@ pub fn inspected(
     found: Vec<serde_json::Value>,
     failures: &[Failure],
 ) -> Outcome {
-    inspected_kinds(cx, format, found.into_iter().map(|object| (kind, object)).collect(), failures)
+    inspected_kinds(cx, format, found.into_iter().map(|object| (kind, object)).collect_vec(), failures)
 }
 
 /// Prints inspected objects, then the failures.

@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use serde_json::Value;
 
 use super::here;
@@ -68,7 +68,7 @@ pub fn all(kind: Kind, client: &Client, config_dir: &Path) -> Option<Names> {
         Kind::ComposeServices => return compose(),
         Kind::Contexts => {
             let store = contexts::Store::of(config_dir);
-            return Some(store.list().ok()?.into_iter().map(|meta| (meta.name, String::new())).collect());
+            return Some(store.list().ok()?.into_iter().map(|meta| (meta.name, String::new())).collect_vec());
         }
         _ => {}
     }
@@ -112,7 +112,7 @@ async fn ask(kind: Kind, client: &Client) -> Names {
 async fn named(client: &Client, path: &str, name: impl Fn(&Value) -> (String, String)) -> Names {
     let Ok(found) = client.get(path).read::<Value>().await else { return Names::new() };
     let list = found.as_array().or_else(|| found["Volumes"].as_array());
-    list.into_iter().flatten().map(name).collect()
+    list.into_iter().flatten().map(name).collect_vec()
 }
 
 async fn containers(client: &Client, wanted: impl Fn(&str) -> bool) -> Names {
@@ -149,7 +149,7 @@ fn compose() -> Option<Names> {
     let options = hoist_compose::LoadOptions { env: env.collect(), ..hoist_compose::LoadOptions::new(here()) };
     let project = hoist_compose::load(&options).ok()?.project;
     let image = |service: &hoist_compose::model::Service| service.image.clone().unwrap_or_default();
-    Some(project.services.iter().map(|(name, service)| (name.clone(), image(service))).collect())
+    Some(project.services.iter().map(|(name, service)| (name.clone(), image(service))).collect_vec())
 }
 
 fn text(value: &Value) -> String {

@@ -5,8 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_toolbox::Replace;
 use hoist_toolbox::json;
+use hoist_toolbox::{Collect, Replace};
 use hoist_toolbox::{Order, SortedMap};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -83,7 +83,7 @@ impl Store {
         match fs_err::read_to_string(&path) {
             Ok(text) => json::from_str(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display()))),
             Err(err) if err.kind() == ErrorKind::NotFound => {
-                let names: Vec<String> = self.list()?.into_iter().map(|meta| meta.name).collect();
+                let names: Vec<String> = self.list()?.into_iter().map(|meta| meta.name).collect_vec();
                 let mut failure = Failure::new(format!("context {name:?} does not exist"));
                 if let Some(hint) = hoist_toolbox::suggest::did_you_mean(&hoist_toolbox::suggest::nearest(
                     name,

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use indexmap::IndexMap;
 
 use super::{Template, Value, table};
@@ -25,12 +25,12 @@ impl Row {
 
     /// Sets a field that contains rows.
     pub fn list(self, name: &str, rows: Vec<Self>) -> Self {
-        self.set(name, Value::list(rows.into_iter().map(|row| Value::row(row.0)).collect()))
+        self.set(name, Value::list(rows.into_iter().map(|row| Value::row(row.0)).collect_vec()))
     }
 
     /// Sets `Labels` as text, and the method `Label`.
     pub fn labels(mut self, labels: &SortedMap<String, String>) -> Self {
-        let text: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let text: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect_vec();
         self.0.insert("Labels".to_owned(), text.join(",").into());
         let labels = labels.clone();
         self.method("Label", move |args| match args {
@@ -81,7 +81,7 @@ impl List<'_> {
         width: Option<usize>,
         rows: Vec<Row>,
     ) -> Result<String, Failure> {
-        let rows: Vec<Value> = rows.into_iter().map(|row| Value::row(row.0)).collect();
+        let rows: Vec<Value> = rows.into_iter().map(|row| Value::row(row.0)).collect_vec();
         let format = format.filter(|format| !format.is_empty());
         let table = match format {
             None | Some("table") if quiet => return lines(&unescape(self.quiet), &rows),
@@ -108,7 +108,7 @@ impl List<'_> {
             .enumerate()
             .filter(|(_, cell)| self.may_cut.iter().any(|field| cell.contains(&format!(".{field}"))))
             .map(|(at, _)| at)
-            .collect();
+            .collect_vec();
         Ok(table::align(&lines, width, &cut))
     }
 

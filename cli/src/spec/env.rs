@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::{SpecError, Surroundings};
 
@@ -45,7 +45,7 @@ pub fn variables(flags: &[String], files: &[PathBuf], around: &Surroundings) -> 
             set(name, value);
         }
     }
-    Ok(all.into_iter().map(|(name, value)| format!("{name}={value}")).collect())
+    Ok(all.into_iter().map(|(name, value)| format!("{name}={value}")).collect_vec())
 }
 
 /// Returns the labels of `--label` and `--label-file`; the flags override the files.
@@ -97,5 +97,5 @@ fn lines(flag: &'static str, file: &Path, around: &Surroundings) -> Result<Vec<(
         .enumerate()
         .map(|(index, line)| (index + 1, line.trim_start().to_owned()))
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-        .collect())
+        .collect_vec())
 }

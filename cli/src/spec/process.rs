@@ -1,6 +1,7 @@
 //! Converts the flags for the process: command, entrypoint, environment, user and streams.
 
 use hoist_docker::dto::{config::Config, exec::ExecBody};
+use hoist_toolbox::Collect;
 
 use super::{SpecError, Surroundings, env};
 use crate::args::{container::ExecArgs, create::CreateFlags};
@@ -59,7 +60,7 @@ pub fn exec(args: &ExecArgs, around: &Surroundings) -> Result<ExecBody, SpecErro
         detach_keys: args.detach_keys.clone().unwrap_or_default(),
         tty: args.tty,
         env: env::variables(&args.env, &args.env_files, around)?,
-        cmd: Some(args.words.iter().skip(1).cloned().collect()),
+        cmd: Some(args.words.iter().skip(1).cloned().collect_vec()),
         privileged: args.privileged,
         user: args.user.clone().unwrap_or_default(),
         working_dir: args.workdir.clone().unwrap_or_default(),

@@ -4,6 +4,7 @@ use hoist_docker::dto::host_config::{
     DeviceMapping, DeviceRequest, HostConfig, RestartPolicy, ThrottleDevice, Ulimit, WeightDevice,
 };
 use hoist_proto::unit;
+use hoist_toolbox::Collect;
 
 use super::{SpecError, gpus::gpus};
 use crate::{
@@ -36,11 +37,11 @@ pub fn apply(flags: &ResourceFlags, host: &mut HostConfig) -> Result<(), SpecErr
     if !cdi.is_empty() {
         requests.push(DeviceRequest {
             driver: "cdi".to_owned(),
-            device_ids: Some(cdi.into_iter().cloned().collect()),
+            device_ids: Some(cdi.into_iter().cloned().collect_vec()),
             ..DeviceRequest::default()
         });
     }
-    let plain: Vec<String> = plain.into_iter().cloned().collect();
+    let plain: Vec<String> = plain.into_iter().cloned().collect_vec();
     host.devices = some(&plain, |text| device(text))?;
     if let Some(text) = &flags.gpus {
         requests.push(gpus(text)?);
@@ -155,7 +156,7 @@ fn nano_cpus(text: &str) -> Result<i64, SpecError> {
 }
 
 fn some<T>(values: &[String], parse: impl Fn(&String) -> Result<T, SpecError>) -> Result<Option<Vec<T>>, SpecError> {
-    let all = values.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+    let all = values.iter().map(parse).try_collect_vec()?;
     Ok((!all.is_empty()).then_some(all))
 }
 
@@ -179,7 +180,7 @@ fn throttles(flag: &'static str, values: &[String], sizes: bool) -> Result<Optio
 fn device(text: &str) -> Result<DeviceMapping, SpecError> {
     let fail = |reason: &str| SpecError::value("device", text, reason);
     let mode = |text: &str| !text.is_empty() && text.bytes().all(|byte| b"rwm".contains(&byte));
-    let parts: Vec<&str> = text.split(':').collect();
+    let parts: Vec<&str> = text.split(':').collect_vec();
     let (host, inside, permissions) = match parts.as_slice() {
         [host] => (*host, *host, "rwm"),
         [host, second] if mode(second) => (*host, *host, *second),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 /// The environment of a command line. Tests can replace parts of it.
 #[derive(Debug, Clone, Default)]
@@ -66,7 +66,11 @@ impl Surroundings {
             Person {
                 uid: rustix::process::getuid().as_raw(),
                 gid,
-                groups: groups.into_iter().map(rustix::process::Gid::as_raw).filter(|group| *group != gid).collect(),
+                groups: groups
+                    .into_iter()
+                    .map(rustix::process::Gid::as_raw)
+                    .filter(|group| *group != gid)
+                    .collect_vec(),
             }
         })
     }

@@ -1,5 +1,7 @@
 //! Recognises the detach keys, which are `ctrl-p,ctrl-q` by default.
 
+use hoist_toolbox::Collect;
+
 use crate::failure::Failure;
 
 /// Finds the key sequence for detaching in typed input.
@@ -37,7 +39,7 @@ impl DetachKeys {
                     _ => Err(fail()),
                 },
             })
-            .collect::<Result<_, _>>()?;
+            .try_collect_vec()?;
         Ok(Self { keys, matched: 0 })
     }
 

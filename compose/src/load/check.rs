@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 
 use super::node::{Entries, Mark, Node};
 use super::report::Report;
@@ -58,7 +58,7 @@ pub(super) fn needed(tree: &Node, names: &[String]) -> Option<SortedSet<String>>
     }
     let first = |text: &str| text.split(':').next().unwrap_or(text).to_owned();
     let texts = |node: Option<&Node>| -> Vec<String> {
-        node.and_then(Node::as_seq).unwrap_or_default().iter().filter_map(Node::text).collect()
+        node.and_then(Node::as_seq).unwrap_or_default().iter().filter_map(Node::text).collect_vec()
     };
     let mut needed = SortedSet::new();
     let mut queue = names.to_vec();
@@ -456,7 +456,7 @@ fn sources(kind: &str, name: &str, resource: &Node, keys: &[&str], report: &mut 
     // The loader itself adds the value of the variable as content.
     let from_variable = resource.get("environment").is_some();
     let given: Vec<&&str> =
-        keys.iter().filter(|key| resource.get(key).is_some() && !(from_variable && **key == "content")).collect();
+        keys.iter().filter(|key| resource.get(key).is_some() && !(from_variable && **key == "content")).collect_vec();
     match given[..] {
         [_] => {}
         [] => {

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use hoist_toolbox::Collect;
 use indexmap::IndexMap;
 
 use super::dotenv;
@@ -39,7 +40,7 @@ fn find(start: &Path, files: &dyn Files) -> Vec<PathBuf> {
     for directory in start.ancestors() {
         let first = |names: &[&str]| names.iter().map(|name| directory.join(name)).find(|path| files.is_file(path));
         if let Some(found) = first(&NAMES) {
-            return std::iter::once(found).chain(first(&OVERRIDES)).collect();
+            return std::iter::once(found).chain(first(&OVERRIDES)).collect_vec();
         }
     }
     Vec::new()
@@ -65,7 +66,7 @@ pub(super) fn discover(options: &LoadOptions, files: &dyn Files, report: &mut Re
             ConfigFile::Path(path) => ConfigFile::Path(absolute(path)),
             text => text.clone(),
         })
-        .collect();
+        .collect_vec();
     if found.is_empty()
         && let Some(named) = environment.get("COMPOSE_FILE").filter(|named| !named.is_empty())
     {
@@ -74,10 +75,10 @@ pub(super) fn discover(options: &LoadOptions, files: &dyn Files, report: &mut Re
             .split(separator)
             .filter(|p| !p.is_empty())
             .map(|p| ConfigFile::Path(absolute(Path::new(p))))
-            .collect();
+            .collect_vec();
     }
     if found.is_empty() {
-        found = find(&first, files).into_iter().map(ConfigFile::Path).collect();
+        found = find(&first, files).into_iter().map(ConfigFile::Path).collect_vec();
     }
     if found.is_empty() {
         report.plain_error(format!(
@@ -98,7 +99,7 @@ pub(super) fn discover(options: &LoadOptions, files: &dyn Files, report: &mut Re
     let mut profiles = options.profiles.clone();
     if profiles.is_empty() {
         let named = environment.get("COMPOSE_PROFILES").map_or("", |p| p.as_str());
-        profiles = named.split(',').map(str::trim).filter(|p| !p.is_empty()).map(str::to_owned).collect();
+        profiles = named.split(',').map(str::trim).filter(|p| !p.is_empty()).map(str::to_owned).collect_vec();
     }
     Ok(Found { files: found, working_dir, environment, profiles })
 }
@@ -130,7 +131,7 @@ fn surroundings(
     if named.is_empty()
         && let Some(list) = options.env.get("COMPOSE_ENV_FILES")
     {
-        named = list.split(',').filter(|p| !p.is_empty()).map(PathBuf::from).collect();
+        named = list.split(',').filter(|p| !p.is_empty()).map(PathBuf::from).collect_vec();
     }
     if !named.is_empty() {
         for path in named {

@@ -3,6 +3,8 @@
 
 use std::sync::LazyLock;
 
+use hoist_toolbox::Collect;
+
 use super::node::{Directive, Entries, Node, Value};
 use super::pattern::{Path, Table};
 use super::report::Report;
@@ -127,7 +129,7 @@ fn merge_at(base: Node, over: Node, path: &mut Path, report: &mut Report) -> Nod
         (Value::Seq(base), Value::Seq(over)) => {
             let merged = match rule {
                 Some(Rule::Unique(identity)) => unique(base.into_iter().chain(over), identity),
-                _ => base.into_iter().chain(over).filter(|item| item.directive != Directive::Reset).collect(),
+                _ => base.into_iter().chain(over).filter(|item| item.directive != Directive::Reset).collect_vec(),
             };
             Node { key, ..Node::new(Value::Seq(merged), mark) }
         }
@@ -198,7 +200,7 @@ fn unique(items: impl Iterator<Item = Node>, identity: fn(&Node) -> String) -> V
             unique.insert(identity, item);
         }
     }
-    unique.into_values().collect()
+    unique.into_values().collect_vec()
 }
 
 fn field(node: &Node, name: &str) -> Option<String> {

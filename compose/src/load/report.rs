@@ -2,7 +2,7 @@
 
 use std::path::{Path as FsPath, PathBuf};
 
-use hoist_toolbox::{Order, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedSet};
 
 use super::node::Mark;
 use super::options::Faults;
@@ -134,7 +134,7 @@ impl Report {
     pub fn fail(&mut self) -> LoadError {
         let mut errors = std::mem::take(&mut self.errors);
         errors.order_by_key(|found| found.mark.map(|m| (m.file, m.line, m.column)));
-        let errors = errors.into_iter().map(|found| found.diagnostic).collect();
+        let errors = errors.into_iter().map(|found| found.diagnostic).collect_vec();
         LoadError { errors, warnings: self.take_warnings() }
     }
 

@@ -8,8 +8,8 @@
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
-use hoist_toolbox::Order;
 use hoist_toolbox::json;
+use hoist_toolbox::{Collect, Order};
 use regex::Regex;
 use serde_json::Value as Json;
 
@@ -110,10 +110,10 @@ fn resolve(mut schema: &'static Json) -> &'static Json {
 fn types(schema: &'static Json) -> Vec<&'static str> {
     match schema.get("type") {
         Some(Json::String(one)) => vec![one],
-        Some(Json::Array(many)) => many.iter().filter_map(Json::as_str).collect(),
+        Some(Json::Array(many)) => many.iter().filter_map(Json::as_str).collect_vec(),
         _ => match schema.get("oneOf").and_then(Json::as_array) {
             Some(forms) => {
-                let mut all: Vec<_> = forms.iter().flat_map(|form| types(resolve(form))).collect();
+                let mut all = forms.iter().flat_map(|form| types(resolve(form))).collect_vec();
                 all.dedup();
                 all
             }
@@ -201,7 +201,7 @@ impl Validator<'_> {
                 "null" => "nothing",
                 other => other,
             })
-            .collect();
+            .collect_vec();
         let expected = match names.split_last() {
             Some((last, [])) => (*last).to_owned(),
             Some((last, before)) => format!("{} or {last}", before.join(", ")),
@@ -219,7 +219,7 @@ impl Validator<'_> {
     /// Checks enumerations. Ranges and patterns are checked by the table of scalars, which gives clearer messages.
     fn check_scalar(&mut self, schema: &'static Json, node: &Node) {
         if let (Some(values), Some(text)) = (schema.get("enum").and_then(Json::as_array), node.text()) {
-            let values: Vec<&str> = values.iter().filter_map(Json::as_str).collect();
+            let values: Vec<&str> = values.iter().filter_map(Json::as_str).collect_vec();
             if !values.contains(&text.as_str()) {
                 let hint = suggestion(&text, values.iter().copied());
                 self.error(node, format_args!("expected one of {}, found \"{text}\"{hint}", values.join(", ")));

@@ -1,6 +1,6 @@
 //! The order in which services start, according to their dependencies.
 
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use super::Project;
 use crate::diagnostic::circle;
@@ -43,7 +43,8 @@ impl Project {
             waits_for.insert(name, count);
         }
         let mut layers = Vec::new();
-        let mut ready: Vec<&str> = waits_for.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();
+        let mut ready: Vec<&str> =
+            waits_for.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect_vec();
         while !ready.is_empty() {
             let mut next = SortedSet::new();
             for name in &ready {
@@ -57,8 +58,8 @@ impl Project {
                     }
                 }
             }
-            layers.push(ready.into_iter().map(str::to_owned).collect());
-            ready = next.into_iter().collect();
+            layers.push(ready.into_iter().map(str::to_owned).collect_vec());
+            ready = next.into_iter().collect_vec();
         }
         if let Some(start) = waits_for.keys().next() {
             return Err(self.circle_from(start, &waits_for));
@@ -72,14 +73,14 @@ impl Project {
         let mut next = Some(start);
         while let Some(name) = next {
             if let Some(start) = path.iter().position(|on_path| *on_path == name) {
-                let circle = path[start..].iter().chain([&name]).map(|s| (*s).to_owned()).collect();
+                let circle = path[start..].iter().chain([&name]).map(|s| (*s).to_owned()).collect_vec();
                 return CycleError { path: circle };
             }
             path.push(name);
             let dependencies = self.services.get(name).into_iter().flat_map(|service| service.depends_on.keys());
             next = dependencies.map(String::as_str).find(|dependency| waiting.contains_key(dependency));
         }
-        CycleError { path: path.into_iter().map(str::to_owned).collect() }
+        CycleError { path: path.into_iter().map(str::to_owned).collect_vec() }
     }
 
     /// Returns the services that depend on this one, by name.

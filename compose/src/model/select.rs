@@ -1,6 +1,6 @@
 //! Profiles, and the selection of some of a project's services.
 
-use hoist_toolbox::{Order, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedSet};
 
 use super::{MountKind, Project, Service};
 
@@ -92,14 +92,14 @@ impl Project {
             services().flat_map(|service| &service.configs).map(|file| &file.source).collect();
         let models: SortedSet<&String> = services().flat_map(|service| service.models.keys()).collect();
         let unused = |names: Vec<&String>, used: &SortedSet<&String>| -> Vec<String> {
-            names.into_iter().filter(|name| !used.contains(name)).cloned().collect()
+            names.into_iter().filter(|name| !used.contains(name)).cloned().collect_vec()
         };
         let gone = [
-            unused(self.networks.keys().collect(), &networks),
-            unused(self.volumes.keys().collect(), &volumes),
-            unused(self.secrets.keys().collect(), &secrets),
-            unused(self.configs.keys().collect(), &configs),
-            unused(self.models.keys().collect(), &models),
+            unused(self.networks.keys().collect_vec(), &networks),
+            unused(self.volumes.keys().collect_vec(), &volumes),
+            unused(self.secrets.keys().collect_vec(), &secrets),
+            unused(self.configs.keys().collect_vec(), &configs),
+            unused(self.models.keys().collect_vec(), &models),
         ];
         let [networks, volumes, secrets, configs, models] = &gone;
         self.networks.retain(|name, _| !networks.contains(name));

@@ -1,4 +1,4 @@
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use serde::{Deserialize, Serialize};
 
 use super::container::{
@@ -380,8 +380,8 @@ impl Service {
             .networks
             .iter()
             .map(|(name, network)| (network.as_ref().and_then(|n| n.priority).unwrap_or(0.0), name.as_str()))
-            .collect();
+            .collect_vec();
         names.order_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(b.1)));
-        names.into_iter().map(|(_, name)| name).collect()
+        names.into_iter().map(|(_, name)| name).collect_vec()
     }
 }

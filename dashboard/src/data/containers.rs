@@ -13,7 +13,7 @@ use hoist_proto::{
     label,
     spec::{Health, Protocol, Task, TaskState},
 };
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::{Collect, Order, SortedMap};
 
 use crate::{
     app::App,
@@ -143,7 +143,7 @@ pub async fn all(app: &App) -> Vec<One> {
             is_past: !one.is_up && !one.is_job && replaced.contains(one.task.as_str()),
             ..one.clone()
         })
-        .collect();
+        .collect_vec();
     let known: HashSet<&str> = containers.iter().map(|one| one.id.as_str()).collect();
     if !tasks.is_empty() {
         let names = node_names(app);
@@ -230,7 +230,7 @@ pub fn here(container: &Container, now: Timestamp) -> One {
         id: container.id.to_string(),
         image_id: container.image_id.clone(),
         service: label(label::TASK_SERVICE),
-        networks: container.endpoints.iter().map(|end| end.network_name.clone()).collect(),
+        networks: container.endpoints.iter().map(|end| end.network_name.clone()).collect_vec(),
         started: state_now.started_at,
         trouble: trouble(state_now, now).filter(|_| tone == Tone::Bad),
         ..One::default()

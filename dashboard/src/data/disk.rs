@@ -10,9 +10,9 @@ use std::{
 use hoist_api::{dto::system::DiskUsage, error::ApiError, peer::Peer};
 use hoist_engine::ListOptions;
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::Order;
 use hoist_toolbox::blocking;
 use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{Collect, Order};
 use tokio::time::Instant;
 
 use super::containers::short_name;
@@ -182,7 +182,8 @@ async fn logs(app: &App) -> Vec<Item> {
         (container.paths.log, item)
     };
     let logs: Vec<(PathBuf, Item)> = app.state.engine.summaries(all, log).await;
-    let measured = move || logs.into_iter().map(|(path, item)| Item { size: with_rotated(&path), ..item }).collect();
+    let measured =
+        move || logs.into_iter().map(|(path, item)| Item { size: with_rotated(&path), ..item }).collect_vec();
     blocking(measured).await
 }
 

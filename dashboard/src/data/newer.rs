@@ -10,7 +10,7 @@ use std::{
 use futures_util::{StreamExt, stream};
 use hoist_api::error::ApiError;
 use hoist_image::{ListFilter, Reference};
-use hoist_toolbox::{SortedMap, SortedSet, task::Tracked};
+use hoist_toolbox::{Collect, SortedMap, SortedSet, task::Tracked};
 use tokio::time::Instant;
 
 use crate::app::App;
@@ -57,7 +57,7 @@ impl Answers {
     /// Returns the images in use that have a newer version.
     pub fn newer(&self) -> Vec<String> {
         let is_newer = |(image, newer): (&String, &Newer)| (*newer == Newer::Yes).then(|| image.clone());
-        self.known().answers.iter().filter_map(is_newer).collect()
+        self.known().answers.iter().filter_map(is_newer).collect_vec()
     }
 
     /// Returns whether it is time to ask again, and notes that somebody does.
@@ -110,9 +110,9 @@ pub async fn ask(app: &App) -> Result<usize, ApiError> {
         // The digests that the name had when each of its containers was made.
         let of_image = |id: &String| {
             let all = digests.get(id)?.iter().filter_map(|digest| digest.strip_prefix(&prefix));
-            Some(all.map(str::to_owned).collect::<Vec<String>>()).filter(|all| !all.is_empty())
+            Some(all.map(str::to_owned).collect_vec()).filter(|all| !all.is_empty())
         };
-        let known: Vec<Vec<String>> = ids.iter().filter_map(of_image).collect();
+        let known: Vec<Vec<String>> = ids.iter().filter_map(of_image).collect_vec();
         if known.is_empty() || questions.len() == MOST {
             continue;
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
+use hoist_toolbox::Collect;
 
 use crate::{
     app::App,
@@ -51,7 +52,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         link: wish.with("show", key),
         is_chosen: key == chosen,
     };
-    let mut choices: Vec<Choice> = CHOICES.iter().map(choice).collect();
+    let mut choices: Vec<Choice> = CHOICES.iter().map(choice).collect_vec();
     choices.retain(|choice| choice.name != "Replaced" || choice.count > 0 || choice.is_chosen);
     if let Some((_, _, fits)) = CHOICES.iter().find(|(_, key, _)| *key == chosen) {
         all.retain(fits);
@@ -59,7 +60,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     let table = Table {
         noun: "container",
         columns: COLUMNS,
-        rows: all.iter().map(One::row).collect(),
+        rows: all.iter().map(One::row).collect_vec(),
         empty: "There are no containers here. \"hoist up\" runs a compose file, \"hoist run\" one container.",
     };
     let body = render(&List { title: "Containers", about: "", choices, table: table.show(&wish) });

@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_image::{ListFilter, Reference};
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 
 use crate::{
     app::App,
@@ -45,7 +45,7 @@ fn with_tag(name: &str) -> String {
 fn projects(containers: &[One], image: &str) -> String {
     let uses = |one: &&One| !one.project.is_empty() && with_tag(&one.image) == image;
     let projects: SortedSet<&str> = containers.iter().filter(uses).map(|one| one.project.as_str()).collect();
-    match projects.into_iter().collect::<Vec<_>>().as_slice() {
+    match projects.into_iter().collect_vec().as_slice() {
         [] => String::new(),
         [one] => format!("update project {one}"),
         several => format!("update projects {}", several.join(", ")),

@@ -7,7 +7,7 @@ use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::log::Found;
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::{Order, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedSet};
 use regex::{Regex, RegexBuilder};
 
 use crate::{
@@ -111,12 +111,12 @@ async fn newest(app: &App, session: &Session, containers: &[&One], since: &str) 
         // Some logging drivers keep nothing here, and a node may be down.
         let read = tokio::time::timeout(PATIENCE, log_lines::read(app, session, &one.id, what)).await;
         let lines = read.ok().and_then(Result::ok).unwrap_or_default();
-        lines.into_iter().map(|line| (line, one)).collect::<Vec<_>>()
+        lines.into_iter().map(|line| (line, one)).collect_vec()
     });
-    let mut lines: Vec<_> = futures_util::future::join_all(reads).await.into_iter().flatten().collect();
+    let mut lines = futures_util::future::join_all(reads).await.into_iter().flatten().collect_vec();
     lines.order_by_key(|(line, _)| std::cmp::Reverse(line.time));
     lines.truncate(LIMIT);
-    lines.iter().map(|(line, one)| Shown::of(line, now).in_container(&one.name, &one.id, line.time)).collect()
+    lines.iter().map(|(line, one)| Shown::of(line, now).in_container(&one.name, &one.id, line.time)).collect_vec()
 }
 
 struct Choice {
@@ -183,7 +183,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
                 && (wish.text("project").is_empty() || one.project == wish.text("project"))
                 && (container.is_empty() || is_chosen(one))
         };
-        let mut wanted: Vec<&One> = all.iter().filter(is_wanted).collect();
+        let mut wanted: Vec<&One> = all.iter().filter(is_wanted).collect_vec();
         if wish.text("project").is_empty() && container.is_empty() {
             // All logs would take too long: some of those that grow are a beginning.
             wanted.retain(|one| one.is_up);
@@ -215,7 +215,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         is_regex,
         projects,
         containers,
-        spans: SPANS.iter().map(|(value, name)| choice(value, name, wish.text("since"))).collect(),
+        spans: SPANS.iter().map(|(value, name)| choice(value, name, wish.text("since"))).collect_vec(),
         lines,
         said,
         warnings: found.warnings,

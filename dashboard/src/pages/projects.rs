@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{Extension, extract::State as With};
-use hoist_toolbox::{Order, SortedMap, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 
 use super::containers::List;
 use crate::{
@@ -19,9 +19,9 @@ const COLUMNS: &[Column] =
 
 /// Returns `5 running, 1 exited`.
 fn numbers(states: &SortedMap<String, u32>) -> String {
-    let mut states: Vec<_> = states.iter().collect();
+    let mut states = states.iter().collect_vec();
     states.order_by_key(|(_, number)| std::cmp::Reverse(**number));
-    states.iter().map(|(state, number)| format!("{number} {state}")).collect::<Vec<_>>().join(", ")
+    states.iter().map(|(state, number)| format!("{number} {state}")).collect_vec().join(", ")
 }
 
 pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {

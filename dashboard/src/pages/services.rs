@@ -8,7 +8,7 @@ use axum::{
     extract::{Path, State as With},
 };
 use hoist_proto::spec::Task;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use super::containers::List;
 use crate::{
@@ -33,7 +33,7 @@ pub const TASKS: &[Column] = &[
 ];
 
 pub async fn list(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
-    let rows = services::all(&app).iter().map(|(service, tasks)| services::row(service, tasks)).collect();
+    let rows = services::all(&app).iter().map(|(service, tasks)| services::row(service, tasks)).collect_vec();
     let empty =
         "There are no services. \"hoist up\" makes those of a compose file, \"hoist service create\" a single one.";
     let table = Table { noun: "service", columns: services::COLUMNS, rows, empty }.show(&wish);
@@ -79,7 +79,7 @@ pub fn rows(app: &App, tasks: &[Arc<Task>]) -> Vec<Row> {
             buttons: Vec::new(),
         }
     };
-    tasks.iter().map(row).collect()
+    tasks.iter().map(row).collect_vec()
 }
 
 #[derive(Template)]
@@ -116,8 +116,8 @@ pub async fn task(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         container: if one.is_made { one.path } else { String::new() },
         node: one.node,
         home: home.unwrap_or_default(),
-        suitable: suitable.collect(),
-        refused: refused.collect(),
+        suitable: suitable.collect_vec(),
+        refused: refused.collect_vec(),
     });
     app.page(&session, &Page { title: one.name, menu: "/services", body, ..Page::default() })
 }

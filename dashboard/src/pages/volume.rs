@@ -16,8 +16,8 @@ use axum::{
 };
 use hoist_api::error::ApiError;
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::Order;
 use hoist_toolbox::blocking;
+use hoist_toolbox::{Collect, Order};
 use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags};
 use tokio::io::AsyncReadExt;
 
@@ -106,7 +106,7 @@ pub async fn show(
     for (end, _) in inside.match_indices('/').chain((!inside.is_empty()).then_some((inside.len(), ""))) {
         way.push((plain(inside[..end].rsplit('/').next().unwrap_or_default()), address(&inside[..end])));
     }
-    let rows = entries.iter().map(row).collect();
+    let rows = entries.iter().map(row).collect_vec();
     let table = Table { noun: "file", columns: COLUMNS, rows, empty: "This directory is empty." }.show(&wish);
     let mountpoint = volume.mountpoint.display().to_string();
     let body = render(&Volume { mountpoint, way, is_cut, table });

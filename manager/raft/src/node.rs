@@ -6,7 +6,7 @@
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use hoist_store::{Change, ProposeError, Store, Tables, decode_changes, encode_changes, encode_snapshot};
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::{Collect, Order, SortedMap};
 use protobuf::Message as _;
 use raft::{
     GetEntriesContext, RawNode, StateRole,
@@ -236,7 +236,7 @@ impl Node {
         let conf = &self.raw.store().conf;
         let last = raft.raft_log.committed;
         let voters = conf.voters.iter().chain(&conf.voters_outgoing).map(|id| (*id, true));
-        let mut all: Vec<(u64, bool)> = voters.chain(conf.learners.iter().map(|id| (*id, false))).collect();
+        let mut all: Vec<(u64, bool)> = voters.chain(conf.learners.iter().map(|id| (*id, false))).collect_vec();
         all.order();
         all.dedup_by_key(|(id, _)| *id);
         all.into_iter()
@@ -251,7 +251,7 @@ impl Node {
                     behind: if me { 0 } else { progress.map_or(u64::MAX, |p| last.saturating_sub(p.matched)) },
                 }
             })
-            .collect()
+            .collect_vec()
     }
 
     /// Whether a manager responds. A voter that has yet to respond to a new leader counts from the tick in `doubt`.
@@ -490,7 +490,7 @@ fn force_alone(log: &mut Log, store: &Store) -> Result<(), StartError> {
     if last == 0 {
         return Err(StartError::Empty);
     }
-    let entries: Vec<Entry> = log.entries.iter().filter(|entry| entry.index > store.index()).cloned().collect();
+    let entries: Vec<Entry> = log.entries.iter().filter(|entry| entry.index > store.index()).cloned().collect_vec();
     for entry in entries {
         let is_write = entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty();
         let changes = if is_write { decode_changes(&entry.data, store.spoken())? } else { Vec::new() };

@@ -11,7 +11,7 @@ use std::{
 };
 
 use hoist_store::{Change, Proposal, ProposeError, Proposer, Store};
-use hoist_toolbox::task;
+use hoist_toolbox::{Collect, task};
 use raft::{
     SnapshotStatus,
     eraftpb::{ConfChangeV2, Message},
@@ -324,7 +324,7 @@ impl Driver {
     /// Handles the requests that are waiting, and what follows from them; returns false after a request to stop.
     fn turn(&mut self, first: Option<Request>, requests: &Receiver<Request>, tick: bool) -> bool {
         let mut stopping = false;
-        let mut batch: Vec<Request> = first.into_iter().collect();
+        let mut batch: Vec<Request> = first.into_iter().collect_vec();
         while batch.len() < BATCH {
             match requests.try_recv() {
                 Ok(request) => batch.push(request),

@@ -7,7 +7,7 @@
 
 use hoist_proto::id;
 use hoist_store::ProposeError;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::node::Waiter;
 
@@ -48,8 +48,8 @@ impl Reads {
                 *since = tick;
                 *id
             })
-            .collect();
-        late.into_iter().map(|id| self.question(id)).collect()
+            .collect_vec();
+        late.into_iter().map(|id| self.question(id)).collect_vec()
     }
 
     /// Takes the leader's answer: everything up to `index` was committed.

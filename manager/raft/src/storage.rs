@@ -1,5 +1,6 @@
 //! Lets the raft crate read the log.
 
+use hoist_toolbox::Collect;
 use raft::{
     GetEntriesContext, RaftState, Storage, StorageError,
     eraftpb::{Entry, Snapshot},
@@ -46,7 +47,7 @@ impl Storage for Log {
         if high > self.last() + 1 {
             return Err(StorageError::Unavailable.into());
         }
-        let mut entries: Vec<Entry> = (low..high).filter_map(|index| self.at(index).cloned()).collect();
+        let mut entries: Vec<Entry> = (low..high).filter_map(|index| self.at(index).cloned()).collect_vec();
         raft::util::limit_size(&mut entries, max_size.into());
         Ok(entries)
     }

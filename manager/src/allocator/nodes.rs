@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use hoist_proto::{id::NodeId, spec::Node};
 use hoist_store::{StoreError, Tx};
+use hoist_toolbox::Collect;
 
 use super::Memory;
 use crate::networks::mesh::network;
@@ -14,7 +15,7 @@ pub(super) fn allocate(tx: &mut Tx<'_>, memory: &mut Memory) -> Result<(), Store
         return Ok(());
     };
     let without: Vec<NodeId> =
-        tx.nodes().iter().filter(|node| node.mesh_address.is_none()).map(|node| node.id.clone()).collect();
+        tx.nodes().iter().filter(|node| node.mesh_address.is_none()).map(|node| node.id.clone()).collect_vec();
     for id in without {
         match memory.take(&network, id.as_str(), None) {
             Ok(addresses) => {

@@ -8,7 +8,7 @@ use hoist_proto::{
     spec::{Config, DriverChoice, FileContent, Meta, Secret, Service},
 };
 use hoist_store::{Record, StoreError, Tables};
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::{Collect, Order, SortedMap};
 
 use super::{Control, ControlError, RegistryAuthFrom, services};
 use crate::marks::REPLACED;
@@ -88,7 +88,7 @@ stored_file!(Config, ConfigId, "config", LARGEST_CONFIG, true);
 impl Control {
     /// Returns all secrets or configs, sorted by name.
     pub fn files<T: StoredFile>(&self) -> Vec<Arc<T>> {
-        let mut files: Vec<Arc<T>> = self.inner.store.view(|tables| tables.of::<T>().iter().cloned().collect());
+        let mut files: Vec<Arc<T>> = self.inner.store.view(|tables| tables.of::<T>().iter().cloned().collect_vec());
         files.order_by(|a, b| a.name().cmp(b.name()));
         files
     }
@@ -202,8 +202,8 @@ impl Control {
                     .iter()
                     .filter(|service| services::is_kept(service) && uses(service, &old_id))
                     .map(|service| (**service).clone())
-                    .collect();
-                let ids = users.iter().map(|service| service.id.clone()).collect();
+                    .collect_vec();
+                let ids = users.iter().map(|service| service.id.clone()).collect_vec();
                 for service in users {
                     let mut spec = service.spec.clone();
                     for file in &mut spec.task.container.files {
@@ -234,7 +234,7 @@ impl Control {
                     .iter()
                     .filter(|service| services::is_kept(service) && uses(service, &id))
                     .map(|service| service.spec.name.clone())
-                    .collect();
+                    .collect_vec();
                 if !users.is_empty() {
                     let (word, noun) = (T::WORD, if users.len() == 1 { "service" } else { "services" });
                     return Err(ControlError::Refused(format!(

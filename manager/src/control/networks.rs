@@ -8,7 +8,7 @@ use hoist_proto::{
     spec::{Cluster, ClusterNetwork, ENCRYPTED, Lifecycle, Meta, NetworkSpec, OVERLAY, Service, TaskState, encrypted},
 };
 use hoist_store::{StoreError, Tables, Wake};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::{Control, ControlError, services};
 use crate::{
@@ -24,7 +24,9 @@ const LEAVING: Duration = Duration::from_secs(15);
 impl Control {
     /// Returns every network that spans nodes and is not being removed.
     pub fn networks(&self) -> Vec<Arc<ClusterNetwork>> {
-        self.inner.store.view(|tables| tables.networks().iter().filter(|network| is_kept(network)).cloned().collect())
+        self.inner
+            .store
+            .view(|tables| tables.networks().iter().filter(|network| is_kept(network)).cloned().collect_vec())
     }
 
     /// Returns the network that spans nodes with this id, name or beginning of an id.
@@ -108,7 +110,7 @@ impl Control {
                 }
                 let users = users(tx, &network.id);
                 if !users.is_empty() {
-                    let users: Vec<String> = users.into_keys().collect();
+                    let users: Vec<String> = users.into_keys().collect_vec();
                     return Err(ControlError::Precondition(format!(
                         "network {} is in use by {}",
                         network.spec.name,

@@ -15,7 +15,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Index, StoreError, Tables, Tx};
-use hoist_toolbox::{Order, SortedMap, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 
 use super::{
     ControlError,
@@ -116,7 +116,7 @@ pub(crate) fn plan(
 fn orphans(planner: &mut Planner<'_>) {
     let (tables, desired) = (planner.tables, planner.desired);
     let is_desired = |name: &String| desired.services.iter().any(|service| service.key == *name);
-    let orphans: Vec<_> = tables
+    let orphans = tables
         .services()
         .by(Index::Project, &desired.project)
         .filter(|service| service.spec.compose.as_ref().is_some_and(|origin| !desired.known.contains(&origin.service)))
@@ -126,7 +126,7 @@ fn orphans(planner: &mut Planner<'_>) {
         })
         .filter(|service| service.spec.lifecycle != hoist_proto::spec::Lifecycle::Removed)
         .cloned()
-        .collect();
+        .collect_vec();
     let mut left = Vec::new();
     for service in orphans {
         let names = container_names(tables, &service);
@@ -166,7 +166,7 @@ pub(crate) fn container_names(tables: &Tables, service: &Service) -> Vec<String>
         .tasks_of(&service.id)
         .filter(|task| task.desired != TaskState::Remove)
         .map(|task| task.name.clone())
-        .collect();
+        .collect_vec();
     names.order();
     names.dedup();
     names

@@ -7,7 +7,7 @@ use hoist_proto::{
     spec::{Health, Node, NodeState, ProjectDetail, ProjectEvent, ProjectSummary, Service, Task, TaskState},
 };
 use hoist_store::{Index, Tables, Wake};
-use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{Collect, task::Tracked};
 use hoist_toolbox::{Order, SortedMap, SortedSet};
 use tokio::sync::mpsc;
 
@@ -21,10 +21,10 @@ impl Control {
                 .services()
                 .iter()
                 .filter_map(|service| service.spec.compose.as_ref().map(|origin| origin.project.clone()))
-                .collect();
+                .collect_vec();
             names.order();
             names.dedup();
-            names.iter().map(|name| summary(tables, name)).collect()
+            names.iter().map(|name| summary(tables, name)).collect_vec()
         })
     }
 
@@ -32,20 +32,19 @@ impl Control {
     pub fn project(&self, name: &str) -> Result<ProjectDetail, ControlError> {
         self.inner.store.view(|tables| {
             let mut services: Vec<Service> =
-                tables.services().by(Index::Project, name).map(|service| (**service).clone()).collect();
+                tables.services().by(Index::Project, name).map(|service| (**service).clone()).collect_vec();
             for service in &mut services {
                 service.spec.task.registry_auth = None;
                 if let Some(previous) = &mut service.previous {
                     previous.task.registry_auth = None;
                 }
             }
-            let networks: Vec<_> =
-                tables.networks().by(Index::Project, name).map(|network| (**network).clone()).collect();
-            let volumes: Vec<_> = tables.volumes().by(Index::Project, name).map(|volume| (**volume).clone()).collect();
+            let networks = tables.networks().by(Index::Project, name).map(|network| (**network).clone()).collect_vec();
+            let volumes = tables.volumes().by(Index::Project, name).map(|volume| (**volume).clone()).collect_vec();
             if services.is_empty() && networks.is_empty() && volumes.is_empty() {
                 return Err(ControlError::NoSuchProject(name.to_owned()));
             }
-            let mut tasks: Vec<Task> = tables.tasks().by(Index::Project, name).map(|task| told(task)).collect();
+            let mut tasks: Vec<Task> = tables.tasks().by(Index::Project, name).map(|task| told(task)).collect_vec();
             tasks.order_by(|a, b| {
                 (&a.service_name, a.slot, a.meta.created).cmp(&(&b.service_name, b.slot, b.meta.created))
             });
@@ -65,7 +64,7 @@ impl Control {
             nodes
                 .filter(|node| node.status.state != NodeState::Down || to_run(&node.id))
                 .map(|n| (**n).clone())
-                .collect()
+                .collect_vec()
         })
     }
 
@@ -102,7 +101,7 @@ impl Control {
                     .iter()
                     .flat_map(|commit| &commit.events)
                     .filter_map(|event| event.of::<Task>()?.1.map(|task| task_event(task)))
-                    .collect();
+                    .collect_vec();
                 for event in events {
                     if sender.send(event).await.is_err() {
                         return;

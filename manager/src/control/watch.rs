@@ -16,7 +16,7 @@ use hoist_proto::{
     spec::{Health, Node, ProjectEvent, PublishedPort, ServiceReady, Task, TaskState},
 };
 use hoist_store::{Index, Store, Tables, Wake, Watch};
-use hoist_toolbox::{Order, SortedMap, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 use tokio::{
     sync::{broadcast, mpsc},
     time::Instant,
@@ -97,7 +97,7 @@ impl Watcher {
             let networks =
                 tables.networks().by(Index::Project, project).map(|one| format!("Network {}", one.spec.name));
             let volumes = tables.volumes().by(Index::Project, project).map(|one| format!("Volume {}", one.spec.name));
-            networks.chain(volumes).collect::<Vec<_>>()
+            networks.chain(volumes).collect_vec()
         }));
     }
 
@@ -172,8 +172,9 @@ impl Watcher {
 
     async fn tell_changes(&mut self) {
         let services = &self.services;
-        let tasks: Vec<_> =
-            self.store.view(|tables| services.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect());
+        let tasks: Vec<_> = self
+            .store
+            .view(|tables| services.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect_vec());
         let mut lines = Vec::new();
         let there: SortedSet<&TaskId> = tasks.iter().map(|task| &task.id).collect();
         // If several tasks used the same container one after the other, only the last one counts.
@@ -270,7 +271,7 @@ fn trouble(task: &Task) -> Option<String> {
 pub(crate) fn ready(tables: &Tables, services: &[ServiceId]) -> Vec<ServiceReady> {
     let one = |id: &ServiceId| {
         let service = tables.services().get(id)?;
-        let running: Vec<_> = tables.tasks_of(id).filter(|task| task.status.state == TaskState::Running).collect();
+        let running = tables.tasks_of(id).filter(|task| task.status.state == TaskState::Running).collect_vec();
         // In a cluster, a port published on one node is shown with that node's address; ports of the routing mesh are
         // open on every node.
         let published = |task: &&Arc<Task>| {
@@ -287,11 +288,11 @@ pub(crate) fn ready(tables: &Tables, services: &[ServiceId]) -> Vec<ServiceReady
             container_port: port.target,
             protocol: port.protocol,
         });
-        let mut ports: Vec<_> = running.iter().flat_map(published).chain(mesh).collect();
+        let mut ports = running.iter().flat_map(published).chain(mesh).collect_vec();
         ports.order();
         ports.dedup();
         let name = service.spec.compose.as_ref().map_or(&service.spec.name, |origin| &origin.service);
         Some(ServiceReady { name: name.clone(), tasks: running.len() as u32, ports })
     };
-    services.iter().filter_map(one).collect()
+    services.iter().filter_map(one).collect_vec()
 }

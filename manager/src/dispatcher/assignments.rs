@@ -9,7 +9,7 @@ use hoist_proto::{
     wire::{AssignmentChange, AssignmentsMessage, assignment_change, assignments_message},
 };
 use hoist_store::{Kind, Object, Record, Store, Tables};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use tokio::sync::mpsc::Sender;
 use tokio_util::sync::CancellationToken;
 
@@ -80,7 +80,7 @@ pub(super) async fn feed(
         changes: (first.others.values().map(|(_, object)| update(item(object))))
             .chain(first.tasks.values().map(|(_, task)| update(task_item(task))))
             .chain(topology.told())
-            .collect(),
+            .collect_vec(),
     };
     let mut sent = Sent::from(first);
     if sender.send(complete).await.is_err() {
@@ -122,7 +122,7 @@ pub(super) async fn feed(
                 kind: assignments_message::Kind::Incremental.into(),
                 applies_to: number.to_string(),
                 results_in: (number + 1).to_string(),
-                changes: changes.by_ref().take(AT_ONCE).collect(),
+                changes: changes.by_ref().take(AT_ONCE).collect_vec(),
             };
             number += 1;
             if sender.send(message).await.is_err() {
@@ -200,7 +200,7 @@ fn difference(before: &Sent, now: &Set) -> Vec<AssignmentChange> {
     let others = others.map(|(_, (_, object))| update(item(object)));
     let tasks = now.tasks.iter().filter(|(id, (mark, _))| before.mark(id) != Some(*mark));
     let tasks = tasks.map(|(_, (_, task))| update(task_item(task)));
-    gone_tasks.chain(gone_others).chain(others).chain(tasks).collect()
+    gone_tasks.chain(gone_others).chain(others).chain(tasks).collect_vec()
 }
 
 /// Returns everything that a node has to know.

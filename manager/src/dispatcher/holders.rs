@@ -6,7 +6,7 @@ use hoist_proto::{
     wire::ManagerAddress,
 };
 use hoist_store::Tables;
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 
 /// One of them is enough; the others are there in case it fails.
 const MOST: usize = 4;
@@ -21,7 +21,8 @@ pub(super) fn of(tables: &Tables, task: &TaskId, asks: &NodeId) -> Vec<ManagerAd
         other.spec.container.image == task.spec.container.image && other.status.state == TaskState::Running
     };
     // Usually the tasks of one service share an image. The list is rotated, so that not every node asks the first one.
-    let mut nodes: Vec<NodeId> = tables.tasks_of(&task.service).filter(same).filter_map(|t| t.node.clone()).collect();
+    let mut nodes: Vec<NodeId> =
+        tables.tasks_of(&task.service).filter(same).filter_map(|t| t.node.clone()).collect_vec();
     if !nodes.is_empty() {
         let by = task.id.as_str().bytes().map(usize::from).sum::<usize>() % nodes.len();
         nodes.rotate_left(by);
@@ -34,5 +35,5 @@ pub(super) fn of(tables: &Tables, task: &TaskId, asks: &NodeId) -> Vec<ManagerAd
         up.then(|| ManagerAddress { node_id: id.to_string(), address: node.address.clone(), ..Default::default() })
     };
     let others = nodes.iter().filter(|id| *id != asks && seen.insert((*id).clone()));
-    others.filter_map(reachable).take(MOST).collect()
+    others.filter_map(reachable).take(MOST).collect_vec()
 }

@@ -33,7 +33,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Store, StoreError};
-use hoist_toolbox::{SortedMap, SortedSet, json};
+use hoist_toolbox::{Collect, SortedMap, SortedSet, json};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
@@ -277,7 +277,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     async fn attach(&self, request: Request<AttachRequest>) -> Answer<AttachResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let addresses = attach::attach(&self.inner.store, &node, request.into_inner()).await?;
-        Ok(Response::new(AttachResponse { addresses: addresses.iter().map(ToString::to_string).collect() }))
+        Ok(Response::new(AttachResponse { addresses: addresses.iter().map(ToString::to_string).collect_vec() }))
     }
 
     async fn detach(&self, request: Request<DetachRequest>) -> Answer<DetachResponse> {

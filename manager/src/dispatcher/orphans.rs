@@ -7,7 +7,7 @@ use hoist_proto::{
     spec::{Node, NodeState},
 };
 use hoist_store::{Store, StoreError, Tables};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -30,7 +30,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
         let now = Instant::now();
         let are_down = store.view(|tables| {
             let is_down = |node: &&std::sync::Arc<Node>| node.status.state == NodeState::Down;
-            tables.nodes().iter().filter(is_down).map(|node| node.id.clone()).collect::<Vec<_>>()
+            tables.nodes().iter().filter(is_down).map(|node| node.id.clone()).collect_vec()
         });
         down.retain(|id, _| are_down.contains(id));
         for id in are_down {
@@ -38,7 +38,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
         }
         let for_good = |tables: &Tables| {
             let late = down.iter().filter(|(_, since)| now - **since >= PATIENCE).map(|(id, _)| id);
-            late.filter(|id| tables.tasks_on(id).any(|task| !task.status.state.is_final())).cloned().collect::<Vec<_>>()
+            late.filter(|id| tables.tasks_on(id).any(|task| !task.status.state.is_final())).cloned().collect_vec()
         };
         if store.view(for_good).is_empty() {
             continue;

@@ -11,7 +11,7 @@ use hoist_proto::{
     spec::{Attachment, Cluster, Config, Node, Secret, Service, Task, TaskState},
 };
 use hoist_store::{Commit, Event, Kind, Object, Store, Tables, Wake};
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep_until},
@@ -138,7 +138,7 @@ impl Boxes {
             *news = News { heard, ..News::everything() };
         };
         let next = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let nodes: Vec<_> = self.of.range::<NodeId, _>(next).take(SWEPT).collect();
+        let nodes = self.of.range::<NodeId, _>(next).take(SWEPT).collect_vec();
         nodes.iter().flat_map(|(_, letterboxes)| *letterboxes).for_each(|letterbox| put(letterbox, &look));
         nodes.get(SWEPT - 1).map(|(node, _)| (*node).clone())
     }

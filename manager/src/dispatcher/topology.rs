@@ -13,7 +13,7 @@ use hoist_proto::{
     wire::{AssignmentChange, assignment_change},
 };
 use hoist_store::{Event, Index, Tables};
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use super::json;
 use crate::{networks::mesh, tasks::holds_addresses};
@@ -131,7 +131,7 @@ impl Topology {
     /// Returns everything, for the first message.
     pub(super) fn told(&self) -> Vec<AssignmentChange> {
         let services = self.services.values().map(|service| change(service_item(service), false));
-        services.chain(self.members.values().map(|member| change(member_item(member), false))).collect()
+        services.chain(self.members.values().map(|member| change(member_item(member), false))).collect_vec()
     }
 
     /// Updates itself from the tables, and returns the changes to send. `own` are the networks of the node's tasks.
@@ -146,7 +146,7 @@ impl Topology {
         let mut attachments = stale.attachments;
         let mesh = mesh::network(tables).map(|network| network.id.clone());
         let come: Vec<NetworkId> =
-            own.iter().filter(|id| stale.everything || !self.networks.contains(*id)).cloned().collect();
+            own.iter().filter(|id| stale.everything || !self.networks.contains(*id)).cloned().collect_vec();
         if stale.everything {
             for (_, id) in self.members.keys() {
                 match (id.strip_prefix(NODE), id.strip_prefix(BY_HAND)) {
@@ -168,11 +168,11 @@ impl Topology {
         }
         self.networks = own;
         let left = |id: &NetworkId| !self.networks.contains(id);
-        let gone: Vec<_> = self.members.keys().filter(|(network, _)| left(network)).cloned().collect();
+        let gone = self.members.keys().filter(|(network, _)| left(network)).cloned().collect_vec();
         for key in gone {
             changes.extend(self.members.remove(&key).map(|member| change(member_item(&member), true)));
         }
-        let gone: Vec<_> = self.services.keys().filter(|(network, _)| left(network)).cloned().collect();
+        let gone = self.services.keys().filter(|(network, _)| left(network)).cloned().collect_vec();
         for key in gone {
             changes.extend(self.services.remove(&key).map(|service| change(service_item(&service), true)));
         }

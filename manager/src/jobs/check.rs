@@ -9,7 +9,7 @@ use hoist_proto::{
 use hoist_queue::Never;
 use hoist_scheduler::Constraint;
 use hoist_store::{Tables, Tx};
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 
 use super::{Refusal, View, is_admin};
 use crate::protocol_version;
@@ -35,7 +35,7 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), R
     constraints(&spec.constraints)?;
     devices(spec)?;
     spec.tasks = spec.tasks.max(1);
-    let numbers: Vec<u64> = tx.jobs().iter().map(|job| job.number).collect();
+    let numbers: Vec<u64> = tx.jobs().iter().map(|job| job.number).collect_vec();
     if let Some(unknown) = spec.depends.iter().find(|needed| !numbers.contains(&needed.job)) {
         return Err(Refusal::NoSuchJob(unknown.job.to_string()));
     }

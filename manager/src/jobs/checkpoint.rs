@@ -10,6 +10,7 @@ use hoist_proto::{
     spec::{CheckpointOutcome, Job, Task},
 };
 use hoist_store::{StoreError, Tables, Tx};
+use hoist_toolbox::Collect;
 
 /// The checkpoint of an attempt that has ended.
 #[derive(Debug, Default)]
@@ -23,7 +24,7 @@ pub(crate) struct Kept {
 }
 
 fn tasks(tables: &Tables, job: &Job) -> Vec<Arc<Task>> {
-    job.status.service.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect()
+    job.status.service.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect_vec()
 }
 
 /// Requests a checkpoint from the tasks when they are stopped.

@@ -3,6 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use hoist_proto::clock::Timestamp;
+use hoist_toolbox::Collect;
 use jiff::{ToSpan, civil::DateTime, tz::TimeZone};
 
 /// A schedule without any date in this many years never matches.
@@ -62,7 +63,7 @@ impl FromStr for Schedule {
             fields => fields,
         }
         .split_whitespace()
-        .collect();
+        .collect_vec();
         let [minute, hour, day, month, weekday] = fields[..] else {
             return Err(Malformed(format!(
                 "schedule {text:?} has {} fields, not the five of cron: minute, hour, day of the month, month, day of the \

@@ -9,7 +9,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::is_cluster;
 
@@ -73,7 +73,7 @@ pub(crate) fn ensure(tx: &mut Tx<'_>) -> Result<(), StoreError> {
 /// Removes the nodes' addresses on the mesh's network, so that they get new ones on the next one.
 pub(crate) fn forget(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let with: Vec<NodeId> =
-        tx.nodes().iter().filter(|node| !node.mesh_addresses().is_empty()).map(|node| node.id.clone()).collect();
+        tx.nodes().iter().filter(|node| !node.mesh_addresses().is_empty()).map(|node| node.id.clone()).collect_vec();
     for id in with {
         tx.modify::<Node>(&id, |node| (node.mesh_address, node.mesh_address6) = (None, None))?;
     }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use hoist_proto::spec::{ClusterNetwork, IpamPool, NetworkAllocation, NetworkSpec};
 use hoist_store::Tables;
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 use ipnet::{IpNet, Ipv6Net};
 
 /// The same as Docker's: lower identifiers are left for users to choose.
@@ -70,7 +70,7 @@ pub(crate) fn plan(
             (true, None) => {
                 let mesh = of.is_some_and(|network| network.spec.ingress);
                 let bases = cluster.spec.address_pools.iter().filter_map(|text| text.parse::<IpNet>().ok());
-                let mut bases: Vec<IpNet> = bases.filter(|base| matches!(base, IpNet::V6(_)) == v6).collect();
+                let mut bases: Vec<IpNet> = bases.filter(|base| matches!(base, IpNet::V6(_)) == v6).collect_vec();
                 let mut size = cluster.spec.subnet_size;
                 if v6 {
                     if bases.is_empty() {

@@ -7,7 +7,7 @@ use hoist_proto::{
     spec::{Availability, Lifecycle, Node, NodeState, Rebalance, Service, ServiceMode, UpdateState},
 };
 use hoist_store::{Store, StoreError, Tables, Wake};
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -90,7 +90,7 @@ pub(crate) async fn by_policy(store: &Store) -> Result<bool, StoreError> {
     }
     store
         .update(|tx| {
-            let services: Vec<_> = tx.services().iter().filter(|service| asks(service)).cloned().collect();
+            let services = tx.services().iter().filter(|service| asks(service)).cloned().collect_vec();
             let mut waits = false;
             for service in services {
                 if service.update.as_ref().is_some_and(|update| update.completed.is_none()) {

@@ -12,7 +12,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Commit, Index, Store, StoreError, Tables, Wake};
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 use tokio_util::sync::CancellationToken;
 
 use super::{Step, decide, decide::displaced};
@@ -237,9 +237,9 @@ async fn pass(store: &Store, dirty: Dirty, memory: &mut Memory, sweep: &mut Swee
     let outcome = store
         .update(|tx| {
             let services: Vec<_> = if dirty.everything {
-                tx.services().iter().cloned().collect()
+                tx.services().iter().cloned().collect_vec()
             } else {
-                dirty.services.iter().filter_map(|id| tx.services().get(id)).cloned().collect()
+                dirty.services.iter().filter_map(|id| tx.services().get(id)).cloned().collect_vec()
             };
             let mut alarms = Vec::new();
             let (mut left, mut later) = (BATCH, SortedSet::new());
@@ -295,14 +295,14 @@ pub(crate) async fn pass_over_all(store: &Store) -> Result<Option<Timestamp>, St
 /// nothing uses, and secrets and configs whose project is gone or that were replaced.
 pub(crate) fn unused(tables: &Tables) -> Vec<Step> {
     let mut steps = Vec::new();
-    let networks: Vec<_> = tables.networks().iter().filter(|network| network.removing || network.external).collect();
+    let networks = tables.networks().iter().filter(|network| network.removing || network.external).collect_vec();
     let is_gone = |volume: &ClusterVolume| volume.nodes.iter().all(|node| tables.nodes().get(node).is_none());
     // The record of a noted volume only shows where it is: keep it as long as one of these nodes exists.
     let may_go = |volume: &&Arc<ClusterVolume>| match volume.noted {
         true => is_gone(volume),
         false => volume.removing || volume.external,
     };
-    let volumes: Vec<_> = tables.volumes().iter().filter(may_go).collect();
+    let volumes = tables.volumes().iter().filter(may_go).collect_vec();
     if !networks.is_empty() || !volumes.is_empty() {
         let held = Held::among(tables, &networks, &volumes);
         for network in networks {

@@ -8,7 +8,7 @@ use hoist_proto::{
 };
 use hoist_scheduler::{Needs, fits};
 use hoist_store::Tables;
-use hoist_toolbox::{Order, SortedMap, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 
 use super::{
     decide::{Context, is_done},
@@ -65,9 +65,9 @@ pub(crate) fn replicated(tables: &Tables, service: &Service, replicas: u32) -> V
         slots.entry(task.slot).or_insert_with(|| empty(task.slot)).tasks.push(task.clone());
     }
     let free = (1..=replicas).filter(|number| !slots.contains_key(number)).take(BATCH + 1);
-    let free: Vec<Slot> = free.map(empty).collect();
+    let free: Vec<Slot> = free.map(empty).collect_vec();
     slots.extend(free.into_iter().map(|slot| (slot.number, slot)));
-    let mut slots: Vec<Slot> = slots.into_values().collect();
+    let mut slots: Vec<Slot> = slots.into_values().collect_vec();
     slots.iter_mut().for_each(oldest_first);
     slots
 }
@@ -100,7 +100,7 @@ pub(crate) fn global(context: &mut Context<'_>, service: &Service) -> Vec<Slot> 
         let gone = || Slot { number: 0, node: Some(node.clone()), wanted: false, tasks: Vec::new() };
         slots.entry(node.clone()).or_insert_with(gone).tasks.push(task.clone());
     }
-    let mut slots: Vec<Slot> = slots.into_values().collect();
+    let mut slots: Vec<Slot> = slots.into_values().collect_vec();
     slots.iter_mut().for_each(oldest_first);
     slots
 }

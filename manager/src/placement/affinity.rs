@@ -8,6 +8,7 @@ use hoist_proto::{
     spec::{NamespaceMode, NetworkMode, Service, Task, TaskState},
 };
 use hoist_store::{Index, Tables};
+use hoist_toolbox::Collect;
 
 use super::volumes::{self, Companions, Place, Slots};
 use crate::tasks::{container_name, is_lost, node_name};
@@ -42,7 +43,7 @@ impl Home {
             )),
             Self::Waits(why) | Self::Nowhere(why) => Some(format!("it {why}")),
             Self::Data { nodes, volume } => {
-                let names: Vec<String> = nodes.iter().map(name).collect();
+                let names: Vec<String> = nodes.iter().map(name).collect_vec();
                 Some(format!("it must be where its volume {volume} is: {}", names.join(", ")))
             }
             Self::Rather(nodes) if nodes.is_empty() => None,
@@ -107,7 +108,7 @@ impl Homes {
             Place::Anywhere => Vec::new(),
             Place::Rather(nodes) => nodes,
         };
-        Home::Rather(near.iter().chain(slots.left.get(&task.slot)).chain(&task.spec.files_on).cloned().collect())
+        Home::Rather(near.iter().chain(slots.left.get(&task.slot)).chain(&task.spec.files_on).cloned().collect_vec())
     }
 }
 

@@ -15,7 +15,7 @@ use hoist_proto::{
     text::Text,
 };
 use hoist_store::{Index, StoreError, Tables, Tx};
-use hoist_toolbox::{Order, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedSet};
 
 use crate::tasks::{is_lost, is_moved, node_name};
 
@@ -49,7 +49,7 @@ pub(crate) struct Slots {
 
 impl Slots {
     pub(crate) fn of(tables: &Tables, service: &ServiceId) -> Self {
-        let mut tasks: Vec<&Arc<Task>> = tables.tasks_of(service).collect();
+        let mut tasks: Vec<&Arc<Task>> = tables.tasks_of(service).collect_vec();
         tasks.order_by_key(|task| task.meta.created);
         let mut slots = Self::default();
         for task in tasks {
@@ -95,7 +95,7 @@ impl Companions {
         let volumes: SortedSet<&VolumeId> =
             task.spec.volumes.iter().filter_map(|id| groups.get(id)).flat_map(|group| group.iter()).collect();
         let volumes = volumes.into_iter().filter_map(|id| tables.get::<ClusterVolume>(id));
-        let mut nodes: Vec<NodeId> = volumes.filter_map(|volume| volume.nodes.last().cloned()).collect();
+        let mut nodes: Vec<NodeId> = volumes.filter_map(|volume| volume.nodes.last().cloned()).collect_vec();
         nodes.dedup();
         nodes
     }
@@ -201,7 +201,7 @@ pub(crate) fn is_kept(tables: &Tables, task: &Task) -> bool {
 
 /// Returns where a task that waits for a node has its data.
 pub(crate) fn find(tables: &Tables, task: &Task, slots: &Slots, companions: &mut Companions) -> Place {
-    let volumes: Vec<Stored<'_>> = stored(tables, task).collect();
+    let volumes: Vec<Stored<'_>> = stored(tables, task).collect_vec();
     let Some(first) = volumes.first() else { return Place::Anywhere };
     let own = slots.newest.get(&task.slot);
     let nodes_of = |volume: &Stored<'_>| -> Vec<NodeId> {
@@ -209,11 +209,11 @@ pub(crate) fn find(tables: &Tables, task: &Task, slots: &Slots, companions: &mut
         // The volume was created by hand, and not on the node where it was last looked for.
         let refused = slots.rejected.get(&task.slot).filter(|_| external);
         let nodes = volume.record.iter().flat_map(|record| &record.nodes);
-        nodes.filter(|node| tables.nodes().get(node).is_some() && refused != Some(node)).cloned().collect()
+        nodes.filter(|node| tables.nodes().get(node).is_some() && refused != Some(node)).cloned().collect_vec()
     };
     if policy(tables, task) == VolumePolicy::Anywhere {
         let nodes = volumes.iter().flat_map(|volume| nodes_of(volume).into_iter().rev());
-        return Place::Rather(own.cloned().into_iter().chain(nodes).collect());
+        return Place::Rather(own.cloned().into_iter().chain(nodes).collect_vec());
     }
     if let Some(node) = slots.stopping.get(&task.slot) {
         return Place::AfterStop(node.clone());
@@ -235,7 +235,7 @@ pub(crate) fn find(tables: &Tables, task: &Task, slots: &Slots, companions: &mut
         return Place::Rather(Vec::new());
     }
     let known: Vec<(&Stored<'_>, Vec<NodeId>)> =
-        volumes.iter().map(|volume| (volume, nodes_of(volume))).filter(|(_, nodes)| !nodes.is_empty()).collect();
+        volumes.iter().map(|volume| (volume, nodes_of(volume))).filter(|(_, nodes)| !nodes.is_empty()).collect_vec();
     let Some((first, nodes)) = known.first() else {
         return match own {
             // An older program did not record where the volume is.
@@ -307,7 +307,7 @@ pub(crate) fn note_running(tx: &mut Tx<'_>) -> Result<(), StoreError> {
             && task.status.state == TaskState::Running
             && stored(tx, task).any(|volume| volume.record.is_none())
     };
-    let tasks: Vec<Arc<Task>> = tx.tasks().iter().filter(placed).cloned().collect();
+    let tasks: Vec<Arc<Task>> = tx.tasks().iter().filter(placed).cloned().collect_vec();
     tasks.iter().try_for_each(|task| match &task.node {
         Some(node) => remember(tx, &Task { node: None, ..Task::clone(task) }, node),
         None => Ok(()),
@@ -319,7 +319,7 @@ pub(crate) fn explain(tables: &Tables, node: &NodeId, volume: &str, reasons: &[S
     let down = tables.nodes().get(node).is_some_and(|node| node.status.state != NodeState::Ready);
     let name = node_name(tables, node);
     let why: Vec<&str> =
-        reasons.iter().map(|reason| reason.strip_prefix("1 node ").unwrap_or(reason.as_str())).collect();
+        reasons.iter().map(|reason| reason.strip_prefix("1 node ").unwrap_or(reason.as_str())).collect_vec();
     let why = if why.is_empty() { "cannot take it".to_owned() } else { why.join(" and ") };
     let remedy = match down {
         true => format!("if it never comes back: hoist node rm {name}"),

@@ -7,6 +7,7 @@ use hoist_proto::{
     spec::{ContainerSpec, Job, JobBatch, Mount, MountKind, NetworkMode, ServiceSpec},
 };
 use hoist_store::Tx;
+use hoist_toolbox::Collect;
 
 use crate::tasks::node_name;
 
@@ -48,12 +49,12 @@ impl Script {
     pub(super) fn new(tx: &Tx<'_>, job: &Job, batch: &JobBatch, nodes: &[&NodeId], service: &ServiceSpec) -> Self {
         let container = &service.task.container;
         let count = nodes.len();
-        let names: Vec<String> = nodes.iter().map(|node| node_name(tx, node)).collect();
+        let names: Vec<String> = nodes.iter().map(|node| node_name(tx, node)).collect_vec();
         // On the job's own network each container has a name; on other networks the containers use their machines'
         // names.
         let is_own = count > 1 && container.networks.iter().any(|network| network.network == service.name);
         let (hosts, list) = if is_own {
-            let hosts = (1..=count).map(|slot| format!("{}.{slot}", service.name)).collect();
+            let hosts = (1..=count).map(|slot| format!("{}.{slot}", service.name)).collect_vec();
             (hosts, format!("{}.[1-{count}]", service.name))
         } else {
             (names.clone(), names.join(","))
@@ -93,7 +94,7 @@ impl Script {
         let gpus: i64 = each.all_requests().iter().filter_map(|request| request.count).sum();
         if gpus > 0 {
             shared.push(("SLURM_GPUS_ON_NODE", gpus.to_string()));
-            shared.push(("SLURM_JOB_GPUS", (0..gpus).map(|gpu| gpu.to_string()).collect::<Vec<_>>().join(",")));
+            shared.push(("SLURM_JOB_GPUS", (0..gpus).map(|gpu| gpu.to_string()).collect_vec().join(",")));
         }
         if job.status.attempts > 0 {
             shared.push(("SLURM_RESTART_COUNT", job.status.attempts.to_string()));
@@ -126,7 +127,7 @@ impl Script {
             ("SLURM_PROCID", if self.once { "0".to_owned() } else { rank.to_string() }),
             ("SLURMD_NODENAME", self.hosts.get(rank).cloned().unwrap_or_default()),
         ];
-        self.shared.iter().chain(&own).map(|(name, value)| format!("{name}={value}")).collect()
+        self.shared.iter().chain(&own).map(|(name, value)| format!("{name}={value}")).collect_vec()
     }
 
     /// Maps the machine's name to the container itself: a job with a single container finds itself under that name.
@@ -141,7 +142,7 @@ impl Script {
 /// Returns the number of tasks on each node; the first nodes have one more if the tasks do not divide evenly.
 fn per_node(tasks: u32, nodes: usize) -> Vec<u32> {
     let count = u32::try_from(nodes.max(1)).unwrap_or(u32::MAX);
-    (0..count).map(|node| tasks / count + u32::from(node < tasks % count)).collect()
+    (0..count).map(|node| tasks / count + u32::from(node < tasks % count)).collect_vec()
 }
 
 /// Formats numbers in Slurm's short form, such as `2(x3),1`.
@@ -151,7 +152,7 @@ fn repeated(numbers: &[u32]) -> String {
         [one] => one.to_string(),
         several => format!("{}(x{})", several[0], several.len()),
     });
-    text.collect::<Vec<_>>().join(",")
+    text.collect_vec().join(",")
 }
 
 #[cfg(test)]

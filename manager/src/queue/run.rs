@@ -8,7 +8,7 @@ use hoist_proto::{
 };
 use hoist_queue::{Plan, Reason, plan};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, Wake};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use tokio_util::sync::CancellationToken;
 
 use super::{begin, begin::Place, recur, settle};
@@ -171,7 +171,7 @@ fn carry_out(tx: &mut Tx<'_>, view: &View, plan: Plan<String>) -> Result<(), Sto
             let devices = view.assigned(placement).into_iter();
             devices.map(|devices| Place { node: view.nodes[placement.node].id.clone(), devices })
         };
-        let places = start.on.iter().flat_map(of).collect();
+        let places = start.on.iter().flat_map(of).collect_vec();
         tracing::debug!(job = start.id, backfilled = start.backfilled, "a job starts");
         begin::start(tx, &job, places)?;
     }

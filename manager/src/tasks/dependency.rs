@@ -2,7 +2,7 @@
 
 use hoist_proto::spec::{Dependency, DependencyCondition, Health, Lifecycle, Service, ServiceMode, Task, TaskState};
 use hoist_store::Tables;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::{Verdict, short_name, verdict};
 
@@ -28,7 +28,7 @@ fn current<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Task> {
             *slot = task;
         }
     }
-    newest.into_values().collect()
+    newest.into_values().collect_vec()
 }
 
 fn wanted(mode: ServiceMode) -> usize {

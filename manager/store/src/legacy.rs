@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hoist_proto::protocol::Protocol;
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use serde::{Deserialize, de::Error as _};
 use serde_json::Value;
 
@@ -34,7 +34,7 @@ pub(crate) fn changes(json: &[u8]) -> serde_json::Result<Vec<Change>> {
         First { op: Operation::Put, .. } => Err(serde_json::Error::missing_field("object")),
         First { op: Operation::Remove, .. } => Err(serde_json::Error::missing_field("of or id")),
     });
-    renewed.collect()
+    renewed.try_collect_vec()
 }
 
 /// Converts a record to the form that this program writes.

@@ -10,7 +10,7 @@ use std::{
 };
 
 use hoist_proto::{clock::SharedClock, protocol::Protocol};
-use hoist_toolbox::task;
+use hoist_toolbox::{Collect, task};
 use tokio::sync::{Notify, broadcast};
 
 use crate::{
@@ -244,7 +244,7 @@ impl Store {
     pub fn apply(&self, index: u64, changes: Vec<Change>) {
         let mut committed = self.inner.committed.write().unwrap_or_else(PoisonError::into_inner);
         self.mark(changes.iter().map(Change::key));
-        let events: Vec<_> = changes.into_iter().filter_map(|change| committed.tables.apply(index, change)).collect();
+        let events = changes.into_iter().filter_map(|change| committed.tables.apply(index, change)).collect_vec();
         committed.index = index;
         let lose = |left: u32| left.checked_sub(1);
         if events.is_empty() || self.inner.lost.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lose).is_ok() {

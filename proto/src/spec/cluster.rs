@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -51,7 +51,7 @@ impl Node {
 
     /// Returns its own addresses on the routing mesh's network, at most one of each family.
     pub fn mesh_addresses(&self) -> Vec<IpAddr> {
-        self.mesh_address.into_iter().chain(self.mesh_address6.map(IpAddr::V6)).collect()
+        self.mesh_address.into_iter().chain(self.mesh_address6.map(IpAddr::V6)).collect_vec()
     }
 
     /// Returns the address for traffic between containers; `None` while the cluster is this node alone.

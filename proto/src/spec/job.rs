@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -144,7 +144,7 @@ impl JobResources {
             capabilities: vec![vec![kind.clone()]],
             ..DeviceRequest::default()
         });
-        counted.chain(self.requests.iter().cloned()).collect()
+        counted.chain(self.requests.iter().cloned()).collect_vec()
     }
 }
 

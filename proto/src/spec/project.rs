@@ -5,7 +5,7 @@
 
 use std::{fmt, time::Duration};
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -348,7 +348,7 @@ pub struct ProjectSummary {
 impl ProjectSummary {
     /// Returns the status as `compose ls` shows it: `exited(1), running(2)`.
     pub fn status(&self) -> String {
-        let parts: Vec<String> = self.states.iter().map(|(state, count)| format!("{state}({count})")).collect();
+        let parts: Vec<String> = self.states.iter().map(|(state, count)| format!("{state}({count})")).collect_vec();
         parts.join(", ")
     }
 }

@@ -1,6 +1,6 @@
 //! Limits, reservations and devices.
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde::{Deserialize, Serialize};
 
 /// A container's limits and reservations.
@@ -66,7 +66,7 @@ impl Resources {
                 capabilities: vec![vec![kind.clone()]],
                 ..DeviceRequest::default()
             });
-        self.device_requests.iter().cloned().chain(generic).collect()
+        self.device_requests.iter().cloned().chain(generic).collect_vec()
     }
 }
 
@@ -91,7 +91,7 @@ impl DeviceRequest {
             text.push_str(&format!(" ({})", self.device_ids.join(", ")));
         }
         if !self.options.is_empty() {
-            let options: Vec<String> = self.options.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            let options: Vec<String> = self.options.iter().map(|(key, value)| format!("{key}={value}")).collect_vec();
             text.push_str(&format!(" with {}", options.join(", ")));
         }
         text

@@ -1,6 +1,6 @@
 //! Parses the package databases of distributions: dpkg's and apk's.
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 /// An installed package.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +40,7 @@ pub(super) fn dpkg(text: &str) -> Vec<Package> {
             maintainer: field("Maintainer"),
         })
     };
-    blocks(text, ":").filter_map(package).collect()
+    blocks(text, ":").filter_map(package).collect_vec()
 }
 
 /// Parses apk's `installed`.
@@ -57,7 +57,7 @@ pub(super) fn apk(text: &str) -> Vec<Package> {
             maintainer: field("m"),
         })
     };
-    blocks(text, ":").filter_map(package).collect()
+    blocks(text, ":").filter_map(package).collect_vec()
 }
 
 /// Returns `ID` and `VERSION_ID` from an `os-release` file.

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use hoist_oci::Attestation;
-use hoist_toolbox::Order;
 use hoist_toolbox::hex;
+use hoist_toolbox::{Collect, Order};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -82,7 +82,8 @@ fn scan(root: &Root) -> Result<(Vec<Package>, (String, String)), BuildError> {
 }
 
 fn document(name: &str, packages: &[Package], (id, version): &(String, String), created: &str) -> Value {
-    let listed: Vec<Value> = packages.iter().enumerate().map(|(at, package)| entry(at, package, id, version)).collect();
+    let listed: Vec<Value> =
+        packages.iter().enumerate().map(|(at, package)| entry(at, package, id, version)).collect_vec();
     let relations: Vec<Value> = (0..packages.len())
         .map(|at| {
             json!({
@@ -91,7 +92,7 @@ fn document(name: &str, packages: &[Package], (id, version): &(String, String), 
                 "relatedSpdxElement": format!("SPDXRef-Package-{at}"),
             })
         })
-        .collect();
+        .collect_vec();
     let identity = hex(&Sha256::digest(format!("{name} {created} {}", json!(listed))));
     json!({
         "spdxVersion": "SPDX-2.3",

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use hoist_toolbox::task;
+use hoist_toolbox::{Collect, task};
 
 use super::Builder;
 use crate::cache::{choose, now};
@@ -49,7 +49,8 @@ impl<W: Worker> Builder<W> {
     pub(super) async fn reconcile(&self) -> Result<(), BuildError> {
         let kept: HashSet<String> = self.shared.worker.kept()?.into_iter().collect();
         let records = self.shared.cache.all()?;
-        let broken: Vec<String> = records.broken(|layer| kept.contains(layer)).into_iter().map(str::to_owned).collect();
+        let broken: Vec<String> =
+            records.broken(|layer| kept.contains(layer)).into_iter().map(str::to_owned).collect_vec();
         if !broken.is_empty() {
             self.shared.cache.forget(&broken)?;
         }
@@ -62,8 +63,10 @@ impl<W: Worker> Builder<W> {
         // The records are read after the layers: a layer that is kept in between is not in the list, and is not
         // released.
         let known = self.shared.cache.layers()?;
-        let loose: Vec<String> =
-            kept.into_iter().filter(|layer| !known.contains(layer) && !self.shared.cache.is_in_use(layer)).collect();
+        let loose: Vec<String> = kept
+            .into_iter()
+            .filter(|layer| !known.contains(layer) && !self.shared.cache.is_in_use(layer))
+            .collect_vec();
         if loose.is_empty() {
             return Ok(0);
         }
@@ -135,7 +138,7 @@ impl<W: Worker> Builder<W> {
                     usage_count: record.uses,
                     shared: record.own.as_ref().is_some_and(|own| of_images.contains(own)),
                 })
-                .collect();
+                .collect_vec();
             entries.extend(shared.mounts.list().into_iter().map(|(id, path, size, modified)| CacheEntry {
                 id,
                 parents: Vec::new(),

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use redb::{Database, Durability, ReadableTable, ReadableTableMetadata, TableDefinition};
 use serde::{Deserialize, Serialize};
 
@@ -218,7 +218,7 @@ impl Cache {
         let bytes = serde_json::to_vec(&record).map_err(|error| self.error(error))?;
         // The other links were stored with the steps below. Only merged layers belong to no step, and they are at the
         // bottom of a tree, directly below the next step.
-        let links: Vec<SavedLink> = tree.down().take(2).map(Link::saved).collect();
+        let links: Vec<SavedLink> = tree.down().take(2).map(Link::saved).collect_vec();
         self.behind.journal(key, &bytes, &links).map_err(|error| self.error(error))
     }
 
@@ -305,7 +305,7 @@ impl Cache {
             let all = self.all_of(waiting)?;
             let busy = all.with_layer(|layer| in_use.contains_key(layer));
             let gone = keys.iter().filter(|key| all.steps.contains_key(*key) && !busy.contains(key.as_str()));
-            let gone: Vec<String> = gone.cloned().collect();
+            let gone: Vec<String> = gone.cloned().collect_vec();
             waiting.fresh.steps.extend(gone.iter().map(|key| (key.clone(), None)));
             Ok(gone)
         })

@@ -1,6 +1,6 @@
 //! The list of a context's files, small enough to be sent for every build.
 
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::{Collect, Order, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use super::ContextError;
@@ -102,7 +102,7 @@ impl Manifest {
                 *tops.entry(entry.path.split('/').next().unwrap_or_default()).or_default() += size;
             }
         }
-        let mut tops: Vec<(String, u64)> = tops.into_iter().map(|(name, size)| (name.to_owned(), size)).collect();
+        let mut tops: Vec<(String, u64)> = tops.into_iter().map(|(name, size)| (name.to_owned(), size)).collect_vec();
         tops.order_by_key(|(_, size)| std::cmp::Reverse(*size));
         tops.truncate(count);
         tops
@@ -154,7 +154,7 @@ impl Manifest {
             }
         }
         let gone = |entry: &&Entry| !kept.contains_key(entry.path.as_str());
-        change.remove = old.entries.iter().rev().filter(gone).map(|entry| entry.path.clone()).collect();
+        change.remove = old.entries.iter().rev().filter(gone).map(|entry| entry.path.clone()).collect_vec();
         change
     }
 }

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use hoist_toolbox::{Replace, SortedMap};
 use sha2::{Digest, Sha256};
 
@@ -159,7 +159,7 @@ impl ContextStore {
         let mut freed = 0;
         let mut trees = self.trees();
         let gone: Vec<u64> =
-            trees.iter().filter(|(_, tree)| tree.users == 0 && unwanted(tree)).map(|(id, _)| *id).collect();
+            trees.iter().filter(|(_, tree)| tree.users == 0 && unwanted(tree)).map(|(id, _)| *id).collect_vec();
         for id in gone {
             remove(&self.home(id))?;
             freed += trees.remove(&id).map_or(0, |tree| tree.manifest.size());
@@ -180,7 +180,7 @@ impl ContextStore {
             return;
         }
         let idle: Vec<u64> =
-            trees.iter().filter(|(_, tree)| tree.key == key && tree.users == 0).map(|(id, _)| *id).collect();
+            trees.iter().filter(|(_, tree)| tree.key == key && tree.users == 0).map(|(id, _)| *id).collect_vec();
         for id in idle.iter().take(idle.len().saturating_sub(SPARES)) {
             trees.remove(id);
             let _ = remove(&self.home(*id));
@@ -191,7 +191,7 @@ impl ContextStore {
 impl Incoming {
     /// Returns the files whose content the store lacks, as indices into the manifest.
     pub fn missing(&self) -> Vec<u32> {
-        self.change.files.iter().map(|index| *index as u32).collect()
+        self.change.files.iter().map(|index| *index as u32).collect_vec()
     }
 
     /// Receives the files in the format that [`write_files`](super::write_files) writes. Blocks.

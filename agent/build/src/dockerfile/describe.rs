@@ -4,7 +4,7 @@
 use std::{cell::RefCell, fmt::Write};
 
 use base64::Engine as _;
-use hoist_toolbox::{SortedSet, json};
+use hoist_toolbox::{Collect, SortedSet, json};
 use serde::Serialize;
 
 use super::{
@@ -184,7 +184,7 @@ pub fn describe(
                 location: warning.span.into(),
             };
             let source = Source { file_name: file.name.clone(), language: "Dockerfile", data };
-            let lint = Lint { warnings: warnings.iter().map(finding).collect(), sources: vec![source] };
+            let lint = Lint { warnings: warnings.iter().map(finding).collect_vec(), sources: vec![source] };
             let said = findings(&file.name, text, warnings);
             Ok(Description { json: json(&lint), text: said, found: !warnings.is_empty() })
         }
@@ -318,14 +318,14 @@ fn targets(file: &Dockerfile, plan: &Plan) -> Vec<Target> {
         }
     };
     // A stage without a name can only be built if it is the last one.
-    plan.stages.iter().enumerate().map(one).filter(|target| target.default || !target.name.is_empty()).collect()
+    plan.stages.iter().enumerate().map(one).filter(|target| target.default || !target.name.is_empty()).collect_vec()
 }
 
 /// Formats columns that are as wide as their widest word, three spaces apart.
 fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|word| word.chars().count()).max();
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
+    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect_vec();
     let mut text = String::new();
     for row in rows {
         let mut line = String::new();
@@ -385,7 +385,7 @@ impl Targets {
 }
 
 fn findings(name: &str, text: &str, warnings: &[Warning]) -> String {
-    let lines: Vec<&str> = text.lines().collect();
+    let lines: Vec<&str> = text.lines().collect_vec();
     let mut said = String::new();
     for warning in warnings {
         let (start, end) = (warning.span.start.line, warning.span.end.line);

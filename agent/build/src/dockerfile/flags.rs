@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use hoist_toolbox::Collect;
+
 use super::{Error, Flag, Span, Word, text::Text, words::near};
 
 /// A flag with quotes and escapes removed; every character keeps its original position.
@@ -143,11 +145,11 @@ impl<'t> Flags<'t> {
                 let missing = || Error::at(flag.span, format!("found --{name} without a value, expected --{name}=…"));
                 flag.value.ok_or_else(missing).map(|value| (value, flag.span))
             })
-            .collect()
+            .try_collect_vec()
     }
 
     pub fn words(&mut self, name: &'static str) -> Result<Vec<Word>, Error> {
-        Ok(self.values(name)?.into_iter().map(|(value, _)| value.word()).collect())
+        Ok(self.values(name)?.into_iter().map(|(value, _)| value.word()).collect_vec())
     }
 
     pub fn word(&mut self, name: &'static str) -> Result<Option<Word>, Error> {
@@ -187,7 +189,7 @@ impl<'t> Flags<'t> {
             }
             [] => "which has no flags".to_owned(),
             known => {
-                format!("expected {}", known.iter().map(|name| format!("--{name}")).collect::<Vec<_>>().join(", "))
+                format!("expected {}", known.iter().map(|name| format!("--{name}")).collect_vec().join(", "))
             }
         };
         Err(Error::at(flag.span, format!("found unknown flag --{} of {}, {expected}", flag.name, self.instruction))

@@ -1,5 +1,7 @@
 //! Patterns of `${name#pattern}` and similar expansions: `*` matches any text, `?` any character.
 
+use hoist_toolbox::Collect;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     Literal(char),
@@ -18,7 +20,7 @@ impl Pattern {
             '?' if !literal => Part::One,
             c => Part::Literal(c),
         };
-        Self(pieces.flat_map(|(text, literal)| text.chars().map(move |c| part(c, literal))).collect())
+        Self(pieces.flat_map(|(text, literal)| text.chars().map(move |c| part(c, literal))).collect_vec())
     }
 
     /// Returns all lengths at which the pattern matches the beginning of the text, ascending.
@@ -41,11 +43,11 @@ impl Pattern {
             }
             reachable = next;
         }
-        reachable.iter().enumerate().filter(|(_, reached)| **reached).map(|(length, _)| length).collect()
+        reachable.iter().enumerate().filter(|(_, reached)| **reached).map(|(length, _)| length).collect_vec()
     }
 
     fn reversed(&self) -> Self {
-        Self(self.0.iter().rev().copied().collect())
+        Self(self.0.iter().rev().copied().collect_vec())
     }
 }
 
@@ -82,14 +84,14 @@ impl Pattern {
 }
 
 pub(super) fn trim_prefix(text: &str, pattern: &Pattern, longest: bool) -> Result<String, Refused> {
-    let chars: Vec<char> = text.chars().collect();
+    let chars: Vec<char> = text.chars().collect_vec();
     pattern.cost(chars.len(), 1)?;
     let length = pick(&pattern.prefixes(&chars), longest).unwrap_or(0);
     Ok(chars.into_iter().skip(length).collect())
 }
 
 pub(super) fn trim_suffix(text: &str, pattern: &Pattern, longest: bool) -> Result<String, Refused> {
-    let reversed: Vec<char> = text.chars().rev().collect();
+    let reversed: Vec<char> = text.chars().rev().collect_vec();
     pattern.cost(reversed.len(), 1)?;
     let length = pick(&pattern.reversed().prefixes(&reversed), longest).unwrap_or(0);
     Ok(text.chars().take(reversed.len() - length).collect())
@@ -103,7 +105,7 @@ pub(super) fn replace(
     all: bool,
     most: usize,
 ) -> Result<String, Refused> {
-    let chars: Vec<char> = text.chars().collect();
+    let chars: Vec<char> = text.chars().collect_vec();
     pattern.cost(chars.len(), if pattern.0.contains(&Part::Any) { chars.len() } else { 1 })?;
     let mut out = String::new();
     let mut at = 0;

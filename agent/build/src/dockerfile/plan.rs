@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 
 use super::{Dockerfile, Error, From, GlobalScope, Instruction, Kind, MountKind, Span, Word, words::near};
 
@@ -87,7 +87,7 @@ impl Plan {
                 Kind::From(from) => Some((index, from)),
                 _ => None,
             })
-            .collect();
+            .collect_vec();
         for (number, (index, from)) in starts.iter().enumerate() {
             let lookup = |name: &str| global.lookup(name);
             let image = from.image.expand(global.lexer(), &lookup)?;
@@ -177,7 +177,7 @@ impl Plan {
             })),
             _ => {}
         }
-        words.into_iter().map(|word| Ok((self.origin(word, stage)?, word.span))).collect()
+        words.into_iter().map(|word| Ok((self.origin(word, stage)?, word.span))).try_collect_vec()
     }
 
     fn find_target(&self, file: &Dockerfile, target: Option<&str>) -> Result<usize, Error> {
@@ -187,7 +187,7 @@ impl Plan {
         let named = self.stages.iter().rposition(|stage| stage.name.as_deref() == Some(lower.as_str()));
         let index = target.parse().ok().filter(|index| *index <= last);
         named.or(index).ok_or_else(|| {
-            let names: Vec<&str> = self.names().collect();
+            let names: Vec<&str> = self.names().collect_vec();
             let expected = match names.as_slice() {
                 [] => format!("expected 0 to {last}, as no stage has a name"),
                 names => format!("expected one of {}", names.join(", ")),
@@ -260,7 +260,7 @@ impl Plan {
             let from = self.stages[*stage].needs[followed - 1].1.start;
             format!("{} ({from})", self.label(*stage))
         });
-        let cycle = format!("{} → {}", steps.collect::<Vec<_>>().join(" → "), self.label(need));
+        let cycle = format!("{} → {}", steps.collect_vec().join(" → "), self.label(need));
         Error::at(span, format!("found a cycle of stages: {cycle}, expected none"))
     }
 
@@ -273,7 +273,7 @@ impl Plan {
                 self.stages[*stage].needs.iter().for_each(|(need, _)| needed[*need] = true);
             }
         }
-        self.sorted.iter().copied().filter(|stage| needed[*stage]).collect()
+        self.sorted.iter().copied().filter(|stage| needed[*stage]).collect_vec()
     }
 
     /// Returns a stage's name for users: its name, or `stage-` and its index.

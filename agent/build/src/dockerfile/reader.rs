@@ -1,5 +1,7 @@
 //! Splits the lines of a file into instructions: handles directives, comments, continued lines and heredoc bodies.
 
+use hoist_toolbox::Collect;
+
 use super::{CheckDirective, Directives, Error, Pos, Span, Word, text::Text, words::near};
 
 /// The text of one instruction, without its heredocs.
@@ -23,7 +25,7 @@ impl<'a> Reader<'a> {
     pub fn new(source: &'a str) -> Result<Self, Error> {
         let source = source.strip_prefix('\u{feff}').unwrap_or(source);
         let mut reader = Self {
-            lines: source.split_inclusive('\n').collect(),
+            lines: source.split_inclusive('\n').collect_vec(),
             at: 0,
             directives: Directives { syntax: None, escape: '\\', check: None },
         };

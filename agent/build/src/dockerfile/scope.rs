@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use indexmap::IndexMap;
 
 use super::{ArgDecl, Dockerfile, Error, ExpandError, Kind, Lexer, Pair, Platform, Word};
@@ -185,14 +185,14 @@ impl GlobalScope {
                 _ => None,
             })
             .flatten()
-            .collect();
+            .collect_vec();
         let known = |name: &str| {
             declared.contains(&name)
                 || PROXY_ARGS.contains(&name)
                 || PLATFORM_ARGS.contains(&name)
                 || BUILDER_ARGS.contains(&name)
         };
-        self.build_args.keys().filter(|name| !known(name)).cloned().collect()
+        self.build_args.keys().filter(|name| !known(name)).cloned().collect_vec()
     }
 }
 
@@ -293,7 +293,7 @@ impl StageScope {
 
     /// Returns the image's environment as `NAME=value`: the variables of `ENV` and of the base image.
     pub fn env(&self) -> Vec<String> {
-        self.env.iter().map(|(name, value)| format!("{name}={value}")).collect()
+        self.env.iter().map(|(name, value)| format!("{name}={value}")).collect_vec()
     }
 
     /// Returns the environment of `RUN`: the image's, in which arguments that were declared later replace variables.
@@ -303,7 +303,7 @@ impl StageScope {
         }
         let of_image = self.env.iter().map(|(name, value)| (name.as_str(), self.arg(name).unwrap_or(value)));
         let others = self.args().filter(|(name, _)| !self.env.contains_key(*name));
-        let seen: Vec<String> = of_image.chain(others).map(|(name, value)| format!("{name}={value}")).collect();
+        let seen: Vec<String> = of_image.chain(others).map(|(name, value)| format!("{name}={value}")).collect_vec();
         Arc::clone(self.seen.insert(Arc::new(seen)))
     }
 
@@ -334,7 +334,7 @@ pub fn expand_pairs(
     lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Vec<(String, String)>, Error> {
     let expand = |pair: &Pair| Ok((pair.name.expand(lexer, lookup)?, pair.value.expand(lexer, lookup)?));
-    pairs.iter().map(expand).collect()
+    pairs.iter().map(expand).try_collect_vec()
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Determines the command of a `RUN`, including its heredocs.
 
+use hoist_toolbox::Collect;
+
 use super::{Command, Run};
 
 /// The command of a `RUN`, in the form in which it is started.
@@ -18,7 +20,7 @@ impl Run {
     /// `#!`); others are passed to the shell as written.
     pub fn script(&self) -> Script {
         let line = match &self.command {
-            Command::Exec(words) => return Script::Exec(words.iter().map(|word| word.text.clone()).collect()),
+            Command::Exec(words) => return Script::Exec(words.iter().map(|word| word.text.clone()).collect_vec()),
             Command::Shell(line) => line,
         };
         if let [heredoc] = self.heredocs.as_slice()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use crate::cache::Link;
 use crate::portable::{Document, Layer, LayerNotes, MEDIA_TYPE, Step, Steps, Target};
@@ -42,7 +42,7 @@ impl Plan {
     /// Adds the steps of a tree that are not in the plan yet, oldest first.
     fn tree<W: Worker>(&mut self, solve: &Solve<W>, top: Option<&Link>) -> Result<(), BuildError> {
         let links = top.into_iter().flat_map(Link::down);
-        let mut new: Vec<&Link> = links.take_while(|link| !self.steps.contains_key(&link.key)).collect();
+        let mut new: Vec<&Link> = links.take_while(|link| !self.steps.contains_key(&link.key)).collect_vec();
         while let Some(link) = new.pop() {
             let known = solve.shared.cache.record(&link.key)?.unwrap_or_default();
             let step = Step {
@@ -137,12 +137,12 @@ pub(super) async fn write<W: Worker>(
                     size: blob.size,
                 },
             })
-            .collect(),
+            .collect_vec(),
         hoist: Some(Steps { steps: plan.steps, aliases: plan.aliases, ..Steps::new() }),
     };
     let config = serde_json::to_vec(&document)
         .map_err(|error| BuildError::Engine(format!("the cache's document cannot be written: {error}")))?;
-    let layers = layers.into_iter().map(|(blob, _)| blob).collect();
+    let layers = layers.into_iter().map(|(blob, _)| blob).collect_vec();
     let document = CacheDocument { kind: MEDIA_TYPE.into(), config, layers };
     first.shared.worker.put_cache(target.place.clone(), document).await.map(drop)
 }

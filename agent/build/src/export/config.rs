@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use hoist_oci::{History, ImageConfig};
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::{Collect, SortedMap, json};
 
 use super::{Export, cache};
 use crate::solve::{Solve, Tree};
@@ -20,7 +20,7 @@ impl<W: Worker> Export<'_, W> {
     ) -> Result<Vec<u8>, BuildError> {
         let target = &solve.graph.target;
         let mut config: ImageConfig = target.config.clone();
-        config.rootfs.diff_ids = tree.base.iter().flat_map(|base| base.diff_ids.iter().cloned()).collect();
+        config.rootfs.diff_ids = tree.base.iter().flat_map(|base| base.diff_ids.iter().cloned()).collect_vec();
         let below = config.rootfs.diff_ids.len();
         config.rootfs.diff_ids.extend(layers.iter().map(|(_, digest)| digest.diff_id.clone()));
         config.config.labels.extend(solve.request.labels.clone());

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hoist_oci::{ImageConfig, Platform};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::stage::{Lowering, scratch};
 use super::{Graph, Node, NodeId, Op, Origin, Stage};
@@ -175,7 +175,7 @@ impl Lower<'_> {
                 }
                 if self.open.contains(&index) {
                     let names: Vec<String> =
-                        self.open.iter().chain([&index]).map(|stage| self.plan.label(*stage)).collect();
+                        self.open.iter().chain([&index]).map(|stage| self.plan.label(*stage)).collect_vec();
                     return Err(self.wrong(user, format!("found a cycle of stages: {}", names.join(" → "))));
                 }
                 if self.open.len() == DEEPEST {

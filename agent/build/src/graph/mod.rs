@@ -9,6 +9,7 @@ mod stage;
 use std::sync::Arc;
 
 use hoist_oci::{History, ImageConfig};
+use hoist_toolbox::Collect;
 use serde::Serialize;
 
 use crate::dockerfile::{Sharing, Span};
@@ -189,7 +190,7 @@ impl Node {
             Origin::Tree(node) => *node,
             Origin::Context(_) => None,
         };
-        let mut inputs: Vec<NodeId> = self.parent.into_iter().collect();
+        let mut inputs: Vec<NodeId> = self.parent.into_iter().collect_vec();
         match &self.op {
             Op::Copy(copy) => inputs.extend(tree(&copy.from)),
             Op::Run(run) => inputs.extend(run.mounts.iter().filter_map(|mount| match &mount.kind {

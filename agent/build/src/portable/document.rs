@@ -1,7 +1,7 @@
 //! The format of exported caches. The outer part is BuildKit's cache configuration, so that tools that list such caches
 //! show the layers; the steps themselves are in Hoist's own part.
 
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::{Collect, SortedMap, json};
 use serde::{Deserialize, Serialize};
 
 use crate::{CacheDocument, LayerBlob};
@@ -112,7 +112,7 @@ pub(crate) fn read(found: CacheDocument) -> Result<Read, String> {
             return Err("its configuration and its manifest have different numbers of layers".into());
         }
         let diff_ids = document.layers.into_iter().map(|layer| layer.annotations.diff_id);
-        return checked(steps, found.layers.into_iter().zip(diff_ids).collect());
+        return checked(steps, found.layers.into_iter().zip(diff_ids).collect_vec());
     }
     #[derive(Default, Deserialize)]
     #[serde(default)]
@@ -131,7 +131,7 @@ pub(crate) fn read(found: CacheDocument) -> Result<Read, String> {
     if image.rootfs.diff_ids.len() != found.layers.len() {
         return Err("its configuration and its manifest have different numbers of layers".into());
     }
-    checked(steps, found.layers.into_iter().zip(image.rootfs.diff_ids).collect())
+    checked(steps, found.layers.into_iter().zip(image.rootfs.diff_ids).collect_vec())
 }
 
 fn checked(steps: Steps, layers: Vec<(LayerBlob, String)>) -> Result<Read, String> {

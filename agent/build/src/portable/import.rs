@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use hoist_oci::Platform;
+use hoist_toolbox::Collect;
 
 use super::document::{self, Read, Steps};
 use crate::{BuildEvent, CachePlace, Events, LayerBlob, StepId, StepInfo, Worker};
@@ -47,7 +48,7 @@ impl Imports {
                 }
             }
         });
-        Self { found: join_all(reading).await.into_iter().flatten().collect(), ..Self::default() }
+        Self { found: join_all(reading).await.into_iter().flatten().collect_vec(), ..Self::default() }
     }
 
     /// Returns the content key for a definition key.

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use hoist_toolbox::{SortedMap, task::Tracked};
+use hoist_toolbox::{Collect, SortedMap, task::Tracked};
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -59,7 +59,7 @@ impl Tree {
 
     /// Returns the names of its own layers, oldest first.
     pub(crate) fn layers(&self) -> Vec<String> {
-        let mut layers: Vec<String> = self.links().filter_map(|link| link.own.clone()).collect();
+        let mut layers: Vec<String> = self.links().filter_map(|link| link.own.clone()).collect_vec();
         layers.reverse();
         layers
     }
@@ -121,10 +121,10 @@ impl<W: Worker> Solve<W> {
             lease: shared.cache.lease(),
             contexts: Contexts::new(&request)?,
             file: request.dockerfile_name.clone(),
-            keys: std::iter::repeat_with(OnceCell::new).take(count).collect(),
+            keys: std::iter::repeat_with(OnceCell::new).take(count).collect_vec(),
             keyed: OnceCell::new(),
-            trees: std::iter::repeat_with(OnceCell::new).take(count).collect(),
-            selected: std::iter::repeat_with(OnceCell::new).take(count).collect(),
+            trees: std::iter::repeat_with(OnceCell::new).take(count).collect_vec(),
+            selected: std::iter::repeat_with(OnceCell::new).take(count).collect_vec(),
             aliases: Mutex::default(),
             told: Mutex::default(),
             failure: Mutex::default(),
@@ -303,7 +303,7 @@ impl<W: Worker> Solve<W> {
     pub(crate) fn dirs(&self, tree: &Tree) -> Vec<PathBuf> {
         let own = tree.layers();
         let own = own.iter().rev().map(|layer| self.shared.worker.layer_path(layer));
-        own.chain(tree.base.iter().flat_map(|base| base.dirs.iter().cloned())).collect()
+        own.chain(tree.base.iter().flat_map(|base| base.dirs.iter().cloned())).collect_vec()
     }
 
     /// Runs a step, and returns its tree.
@@ -381,7 +381,7 @@ impl<W: Worker> Solve<W> {
         let top = self.shared.cache.link(&key, own.clone(), created_at, parent.top.clone());
         let record = Record {
             own: own.filter(|_| size.is_some()),
-            parents: parent.top.iter().map(|link| link.key.clone()).collect(),
+            parents: parent.top.iter().map(|link| link.key.clone()).collect_vec(),
             kind: "regular".into(),
             description: node.name.clone(),
             size: size.unwrap_or(0),
@@ -398,7 +398,7 @@ impl<W: Worker> Solve<W> {
 
     /// Returns the keys of all steps for which one was determined.
     pub(crate) fn asked(&self) -> Vec<String> {
-        self.keys.iter().filter_map(|key| key.get().cloned()).collect()
+        self.keys.iter().filter_map(|key| key.get().cloned()).collect_vec()
     }
 
     /// Returns the known keys by step.
@@ -412,9 +412,9 @@ impl<W: Worker> Solve<W> {
         chosen
             .flat_map(|chosen| {
                 let files = chosen.downloads.iter().map(|file| (file.url.clone(), format!("sha256:{}", file.digest)));
-                files.chain(chosen.repositories.iter().map(repositories::Repository::material)).collect::<Vec<_>>()
+                files.chain(chosen.repositories.iter().map(repositories::Repository::material)).collect_vec()
             })
-            .collect()
+            .collect_vec()
     }
 
     fn node(&self, id: NodeId) -> &Node {

@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use hoist_toolbox::Collect;
 use rustix::fs::{AtFlags, FileType, Timespec, Timestamps, statat, utimensat};
 
 use crate::tree::{Descent, Root, names};
@@ -72,7 +73,7 @@ impl Lines {
                 self.line(&mut state, stream);
             }
         }
-        state.last.drain(..).collect()
+        state.last.drain(..).collect_vec()
     }
 }
 

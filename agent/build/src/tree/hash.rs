@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use rustix::fs::{OFlags, Stat};
 use sha2::{Digest, Sha256};
 
@@ -122,7 +122,7 @@ fn contents(root: &Root, items: &[Item], known: &dyn FileDigests) -> Result<Hash
                     Ok(())
                 })
             })
-            .collect();
+            .collect_vec();
         workers.into_iter().try_for_each(|worker| match worker.join() {
             Ok(result) => result,
             Err(panic) => std::panic::resume_unwind(panic),

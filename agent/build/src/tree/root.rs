@@ -6,8 +6,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 
-use hoist_toolbox::Order;
 use hoist_toolbox::ids::{Ids, NotedOwner};
+use hoist_toolbox::{Collect, Order};
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, ResolveFlags, Stat, openat, openat2};
 use rustix::io::Errno;
 
@@ -111,7 +111,7 @@ impl Root {
         if let Ok(real) = self.resolve(path) {
             return Ok(cleaned(&real));
         }
-        let mut left: Vec<OsString> = cleaned(path).iter().rev().map(OsStr::to_owned).collect();
+        let mut left: Vec<OsString> = cleaned(path).iter().rev().map(OsStr::to_owned).collect_vec();
         let (mut place, mut links) = (PathBuf::new(), 0);
         while let Some(part) = left.pop() {
             if part == ".." {

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use hoist_toolbox::Collect;
+
 use super::root::Root;
 use crate::BuildError;
 
@@ -41,7 +43,7 @@ fn numbers(text: &str, name: &str) -> Option<(u32, Vec<String>)> {
             return None;
         }
         let number = fields.nth(1)?.parse().ok()?;
-        Some((number, fields.map(str::to_owned).collect()))
+        Some((number, fields.map(str::to_owned).collect_vec()))
     })
 }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::{Collect, Order, SortedMap};
 
 use super::{Device, Edits, QualifiedName, Spec, read};
 use crate::{DeviceError, Result};
@@ -89,7 +89,7 @@ impl Cache {
                     let meta = std::fs::metadata(&path).ok().filter(std::fs::Metadata::is_file)?;
                     Some((path, meta.len(), meta.modified().ok(), meta.ino()))
                 })
-                .collect();
+                .collect_vec();
             files.order();
             found.extend(files);
         }
@@ -122,7 +122,7 @@ impl Cache {
             let device = file.spec.devices.iter().find(|device| device.name == name.name)?;
             Some((file, device))
         });
-        let mut having: Vec<_> = having.collect();
+        let mut having = having.collect_vec();
         let top = having.iter().map(|(file, _)| file.rank).max();
         having.retain(|(file, _)| Some(file.rank) == top);
         match having[..] {
@@ -130,23 +130,23 @@ impl Cache {
             [] => Err(DeviceError::NoSuchDevice { name: name.to_string(), hint: self.hint(name) }),
             _ => Err(DeviceError::Conflict {
                 name: name.to_string(),
-                paths: having.iter().map(|(file, _)| file.path.clone()).collect(),
+                paths: having.iter().map(|(file, _)| file.path.clone()).collect_vec(),
             }),
         }
     }
 
     fn hint(&self, name: &QualifiedName) -> String {
-        let errors: Vec<String> = self.errors.iter().map(ToString::to_string).collect();
+        let errors: Vec<String> = self.errors.iter().map(ToString::to_string).collect_vec();
         if !errors.is_empty() {
             return errors.join("; ");
         }
         let devices = self.devices();
         let siblings: Vec<&str> =
-            devices.keys().filter(|other| other.kind == name.kind).map(|other| other.name.as_str()).collect();
+            devices.keys().filter(|other| other.kind == name.kind).map(|other| other.name.as_str()).collect_vec();
         if !siblings.is_empty() {
             return format!("{} has {}", name.kind, siblings.join(", "));
         }
-        let dirs: Vec<String> = self.dirs.iter().map(|dir| dir.display().to_string()).collect();
+        let dirs: Vec<String> = self.dirs.iter().map(|dir| dir.display().to_string()).collect_vec();
         format!("no file in {} describes the kind {}", dirs.join(", "), name.kind)
     }
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use hoist_choice::Key;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::Options;
 use crate::cdi::{Cache, DeviceNode, Edits};
@@ -55,7 +55,7 @@ impl State {
     pub fn has_changed(&mut self) -> bool {
         let devices = self.inventory.kinds.iter().flat_map(|kind| kind.devices.iter().map(move |one| (kind, one)));
         let now: Vec<(Key, Option<String>)> =
-            devices.map(|(kind, one)| ((kind.name.clone(), one.name.clone()), one.set_aside.clone())).collect();
+            devices.map(|(kind, one)| ((kind.name.clone(), one.name.clone()), one.set_aside.clone())).collect_vec();
         let changed = self.before != now;
         self.before = now;
         changed

@@ -1,6 +1,6 @@
 //! Combines the devices from all sources into one list of kinds.
 
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::{Collect, Order, SortedMap};
 
 use super::declared::class;
 use super::{Declared, Device, Group, Inventory, Kind, Source};
@@ -22,7 +22,8 @@ pub(crate) fn assemble(
     faults: &SortedMap<(String, String), Fault>,
     side_by_side: bool,
 ) -> Inventory {
-    let mut inventory = Inventory { kinds: found, warnings: cache.errors().iter().map(ToString::to_string).collect() };
+    let mut inventory =
+        Inventory { kinds: found, warnings: cache.errors().iter().map(ToString::to_string).collect_vec() };
     for kind in from_cdi(cache) {
         match inventory.kinds.iter_mut().find(|known| known.name == kind.name) {
             Some(known) => {
@@ -117,7 +118,7 @@ fn from_cdi(cache: &Cache) -> Vec<Kind> {
                 device.edits = all.edits;
                 kind.devices.push(device);
             } else {
-                let members = (0..kind.devices.len()).collect();
+                let members = (0..kind.devices.len()).collect_vec();
                 kind.groups.insert("all".into(), Group { members, ..all });
             }
         }
@@ -152,10 +153,10 @@ fn driver_version(edits: &Edits) -> Option<String> {
 /// with one of them sees.
 fn describe(known: &mut Kind, cdi: Kind, stale: bool) {
     for described in cdi.devices {
-        let names: Vec<&String> = std::iter::once(&described.name).chain(&described.aliases).collect();
+        let names: Vec<&String> = std::iter::once(&described.name).chain(&described.aliases).collect_vec();
         match known.devices.iter_mut().find(|device| names.iter().any(|name| device.is(name))) {
             Some(device) => {
-                let more: Vec<String> = names.into_iter().filter(|name| !device.is(name)).cloned().collect();
+                let more: Vec<String> = names.into_iter().filter(|name| !device.is(name)).cloned().collect_vec();
                 device.aliases.extend(more);
                 device.annotations = described.annotations;
                 if !stale {
@@ -172,7 +173,7 @@ fn describe(known: &mut Kind, cdi: Kind, stale: bool) {
     known.described = true;
     known.common = Edits::default();
     if let Some(all) = cdi.groups.get("all") {
-        let members = (0..known.devices.len()).collect();
+        let members = (0..known.devices.len()).collect_vec();
         known.groups.insert("all".into(), Group { members, edits: all.edits.clone() });
     }
     for (index, device) in (0..).zip(&mut known.devices) {

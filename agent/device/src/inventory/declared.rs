@@ -1,5 +1,6 @@
 //! Devices that are declared in the node's settings.
 
+use hoist_toolbox::Collect;
 use serde::{Deserialize, Serialize};
 
 use super::{Device, Facts, Kind, Source};
@@ -113,7 +114,7 @@ impl Declared {
 
     pub(super) fn kind(&self, name: &str) -> Kind {
         let mut common = Edits { env: self.env.clone(), ..Edits::default() };
-        common.device_nodes = self.shared_nodes.iter().map(DeviceNode::at).collect();
+        common.device_nodes = self.shared_nodes.iter().map(DeviceNode::at).collect_vec();
         let facts = Facts { model: self.model.clone().unwrap_or_default(), memory: self.memory, ..Facts::default() };
         let make = |index: u32, node: Option<&DeclaredNode>| {
             let mut device = Device::named(index.to_string(), index);
@@ -132,8 +133,8 @@ impl Declared {
             device
         };
         let devices = match self.count {
-            Some(count) => (0..count).map(|index| make(index, None)).collect(),
-            None => (0..).zip(&self.nodes).map(|(index, node)| make(index, Some(node))).collect(),
+            Some(count) => (0..count).map(|index| make(index, None)).collect_vec(),
+            None => (0..).zip(&self.nodes).map(|(index, node)| make(index, Some(node))).collect_vec(),
         };
         let capabilities = if self.capabilities.is_empty() { class(name) } else { self.capabilities.clone() };
         Kind {

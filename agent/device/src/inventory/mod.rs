@@ -6,7 +6,7 @@ mod drm;
 
 pub use hoist_proto::spec::{DeviceFacts as Facts, DeviceSource as Source};
 use hoist_proto::spec::{DeviceKind, NodeDevice};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde::Serialize;
 
 pub(crate) use assemble::assemble;
@@ -53,7 +53,7 @@ impl Kind {
             groups: self.groups.keys().cloned().collect(),
             open: self.open,
             common: self.side_by_side,
-            devices: self.devices.iter().map(Device::plain).collect(),
+            devices: self.devices.iter().map(Device::plain).collect_vec(),
         }
     }
 }

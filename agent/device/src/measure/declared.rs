@@ -3,7 +3,7 @@
 
 use hoist_proto::spec::{DeviceFigures, DeviceProcess};
 use hoist_proto::unit::parse_bytes;
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use serde::Deserialize;
 
 use crate::Declared;
@@ -76,7 +76,7 @@ pub(super) fn figures(declared: &Declared, index: u32) -> Option<DeviceFigures> 
         clock: file.clock,
         memory_clock: file.memory_clock,
         energy_millijoules: file.energy.map(millis),
-        processes: file.processes.into_iter().map(process).collect(),
+        processes: file.processes.into_iter().map(process).collect_vec(),
     })
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hoist_choice::{Key, Ledger};
 use hoist_proto::spec::{DeviceFigures, DeviceUse};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 /// If two measurements are further apart than this, the time between them is not counted.
 const LONGEST: Duration = Duration::from_secs(60);
@@ -21,7 +21,7 @@ impl Uses {
     }
 
     pub(crate) fn all(&self) -> Vec<(String, DeviceUse)> {
-        self.of.iter().map(|(holder, used)| (holder.clone(), *used)).collect()
+        self.of.iter().map(|(holder, used)| (holder.clone(), *used)).collect_vec()
     }
 
     /// Forgets all holders that `keep` rejects. Former holders stay until then, so that their final usage can be read.

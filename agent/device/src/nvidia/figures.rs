@@ -1,7 +1,7 @@
 //! Measures NVIDIA's GPUs through their driver.
 
 use hoist_proto::spec::{DeviceFigures, DeviceProcess};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use nvml_wrapper::enum_wrappers::device::{Clock, TemperatureSensor};
 use nvml_wrapper::enums::device::{SampleValue, UsedGpuMemory};
 use nvml_wrapper::struct_wrappers::device::ProcessInfo;
@@ -105,7 +105,7 @@ fn processes(all: impl Iterator<Item = ProcessInfo>) -> Vec<DeviceProcess> {
         // A process that uses both compute and graphics is listed twice, with the same memory.
         *known = (*known).max(memory);
     }
-    by_pid.into_iter().map(|(pid, memory)| DeviceProcess { pid, memory }).collect()
+    by_pid.into_iter().map(|(pid, memory)| DeviceProcess { pid, memory }).collect_vec()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::{Order, SortedMap, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 
 use super::library::WSL_NODE;
 use crate::cdi::{Edits, Mount};
@@ -112,9 +112,9 @@ impl Places {
         let beside = |name: &str| near.as_ref().and_then(|dir| Some(dir.parent()?.join(name))).into_iter();
         let share = beside("share").map(|dir| (dir, "/usr/share"));
         Self {
-            programs: beside("bin").chain(PROGRAM_DIRS.map(PathBuf::from)).collect(),
-            data: share.chain([("/usr/share".into(), "/usr/share"), ("/etc".into(), "/etc")]).collect(),
-            libraries: near.iter().cloned().chain(known).chain(LIBRARY_DIRS.map(PathBuf::from)).collect(),
+            programs: beside("bin").chain(PROGRAM_DIRS.map(PathBuf::from)).collect_vec(),
+            data: share.chain([("/usr/share".into(), "/usr/share"), ("/etc".into(), "/etc")]).collect_vec(),
+            libraries: near.iter().cloned().chain(known).chain(LIBRARY_DIRS.map(PathBuf::from)).collect_vec(),
         }
     }
 }
@@ -203,7 +203,7 @@ impl Files {
         let sockets = ["/run/nvidia-persistenced/socket", "/run/nvidia-fabricmanager/socket"].map(PathBuf::from);
         let firmware = names(&firmware).into_iter().map(|name| firmware.join(name));
         let always = sockets.into_iter().chain(firmware).filter(|path| path.exists());
-        let always = always.map(|path| bind(&path, &path)).collect();
+        let always = always.map(|path| bind(&path, &path)).collect_vec();
         Ok(Self { library_dir, mounts, always, inside: Vec::new() })
     }
 
@@ -212,11 +212,16 @@ impl Files {
     fn of_wsl(dir: &Path) -> Self {
         let lib = dir.join("lib");
         let inside = names(&lib).into_iter().filter(|name| name.contains(".so"));
-        let inside = inside.map(|name| lib.join(name).to_string_lossy().into_owned()).collect();
+        let inside = inside.map(|name| lib.join(name).to_string_lossy().into_owned()).collect_vec();
         let smi = Some(lib.join("nvidia-smi")).filter(|path| path.is_file());
         let always =
             std::iter::once(bind(dir, dir)).chain(smi.map(|file| bind(&file, Path::new("/usr/bin/nvidia-smi"))));
-        Self { library_dir: lib.to_string_lossy().into_owned(), always: always.collect(), inside, ..Self::default() }
+        Self {
+            library_dir: lib.to_string_lossy().into_owned(),
+            always: always.collect_vec(),
+            inside,
+            ..Self::default()
+        }
     }
 
     /// Returns the mounts for some capabilities, or for all when empty.
@@ -227,7 +232,7 @@ impl Files {
             capabilities.is_empty() || capabilities.iter().any(same)
         };
         let mounts = self.mounts.iter().filter(|(of, _)| of.iter().any(wanted)).map(|(_, mount)| mount);
-        Edits { mounts: self.always.iter().chain(mounts).cloned().collect(), ..Edits::default() }
+        Edits { mounts: self.always.iter().chain(mounts).cloned().collect_vec(), ..Edits::default() }
     }
 }
 
@@ -247,7 +252,7 @@ struct Library {
 fn libraries(version: &str, dirs: &[PathBuf]) -> SortedMap<(bool, String), Library> {
     let ending = format!(".so.{version}");
     let stem = |name: &str| name.split(".so").next().unwrap_or_default().to_owned();
-    let all: Vec<(&PathBuf, Vec<String>)> = dirs.iter().map(|dir| (dir, names(dir))).collect();
+    let all: Vec<(&PathBuf, Vec<String>)> = dirs.iter().map(|dir| (dir, names(dir))).collect_vec();
     let own = all.iter().flat_map(|(_, names)| names).filter(|name| name.ends_with(&ending)).map(|name| stem(name));
     let stems: SortedSet<String> = own.chain(OTHER_VERSIONS.map(str::to_owned)).collect();
     let mut found = SortedMap::new();
@@ -277,7 +282,7 @@ pub(crate) fn is_narrow(file: &Path) -> bool {
 
 fn names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect_vec();
     names.order();
     names
 }

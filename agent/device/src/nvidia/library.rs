@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::DeviceFigures;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use nvml_wrapper::bitmasks::event::EventTypes;
 use nvml_wrapper::enum_wrappers::device::TopologyLevel;
 use nvml_wrapper::enums::event::XidError;
@@ -139,8 +139,8 @@ impl Session for Open<'_> {
         // A divided GPU cannot be assigned as a whole.
         if known.whole.mig_mode().is_ok_and(|mode| mode.current == 1) {
             let parts = parts(self.nvml, &known.whole, &device);
-            let devices = parts.iter().map(|(device, _)| device.clone()).collect();
-            known.parts = parts.into_iter().map(|(device, gpu)| (device.name, gpu)).collect();
+            let devices = parts.iter().map(|(device, _)| device.clone()).collect_vec();
+            known.parts = parts.into_iter().map(|(device, gpu)| (device.name, gpu)).collect_vec();
             known.name.clear();
             return Ok(devices);
         }
@@ -151,8 +151,8 @@ impl Session for Open<'_> {
 
     fn link(&self, devices: &mut [Device]) {
         let handle = |device: &Device| self.gpus.get(&device.index).filter(|_| device.facts.parent.is_empty());
-        let gpus: Vec<Option<&Gpu<'_>>> = devices.iter().map(|device| Some(&handle(device)?.whole)).collect();
-        let lines: Vec<Vec<String>> = gpus.iter().map(|gpu| gpu.map(nvlinks).unwrap_or_default()).collect();
+        let gpus: Vec<Option<&Gpu<'_>>> = devices.iter().map(|device| Some(&handle(device)?.whole)).collect_vec();
+        let lines: Vec<Vec<String>> = gpus.iter().map(|gpu| gpu.map(nvlinks).unwrap_or_default()).collect_vec();
         for one in 0..devices.len() {
             for other in (0..devices.len()).filter(|other| *other != one) {
                 let (Some(a), Some(b)) = (gpus[one], gpus[other]) else { continue };
@@ -184,7 +184,7 @@ impl Session for Open<'_> {
     }
 
     fn errors(&mut self) -> Vec<(u32, u64)> {
-        let known: Vec<u32> = self.gpus.keys().copied().collect();
+        let known: Vec<u32> = self.gpus.keys().copied().collect_vec();
         if self.heard != known {
             self.events = listen(self.nvml, &self.gpus);
             self.heard = known;
@@ -225,7 +225,7 @@ fn is_same(one: &Gpu<'_>, other: &Gpu<'_>) -> bool {
 fn listen<'a>(nvml: &'a Nvml, gpus: &SortedMap<u32, Handles<'a>>) -> Option<EventSet<'a>> {
     let tells =
         |gpu: &Gpu<'_>| gpu.supported_event_types().is_ok_and(|types| types.contains(EventTypes::CRITICAL_XID_ERROR));
-    let mut telling: Vec<&Gpu<'a>> = gpus.values().map(|known| &known.whole).filter(|gpu| tells(gpu)).collect();
+    let mut telling: Vec<&Gpu<'a>> = gpus.values().map(|known| &known.whole).filter(|gpu| tells(gpu)).collect_vec();
     while !telling.is_empty() {
         let set = nvml.create_event_set().ok()?;
         let register = |set, (place, gpu): (usize, &&Gpu<'a>)| {
@@ -242,7 +242,7 @@ fn listen<'a>(nvml: &'a Nvml, gpus: &SortedMap<u32, Handles<'a>>) -> Option<Even
 fn whole(gpu: &Gpu<'_>, index: u32, version: &str) -> Result<Device, Failure> {
     let mut device = Device::named(gpu.uuid()?, index);
     let pci = gpu.pci_info().map(|pci| plain_address(&pci.bus_id)).unwrap_or_default();
-    device.aliases = [index.to_string(), pci.clone()].into_iter().filter(|alias| !alias.is_empty()).collect();
+    device.aliases = [index.to_string(), pci.clone()].into_iter().filter(|alias| !alias.is_empty()).collect_vec();
     device.facts = Facts {
         model: gpu.name().unwrap_or_default(),
         memory: memory_total(gpu),
@@ -329,5 +329,5 @@ fn pcie(nvml: &Nvml, one: &Gpu<'_>, other: &Gpu<'_>) -> u32 {
 /// Returns the PCI addresses at the other ends of a GPU's active links.
 fn nvlinks(gpu: &Gpu<'_>) -> Vec<String> {
     let active = (0..LINKS_MAX).map(|link| gpu.link_wrapper_for(link)).filter(|link| link.is_active().unwrap_or(false));
-    active.filter_map(|link| link.remote_pci_info().ok()).map(|pci| plain_address(&pci.bus_id)).collect()
+    active.filter_map(|link| link.remote_pci_info().ok()).map(|pci| plain_address(&pci.bus_id)).collect_vec()
 }

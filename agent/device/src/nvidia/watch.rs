@@ -9,7 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hoist_proto::spec::DeviceFigures;
-use hoist_toolbox::{Order, SortedMap, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 
 use super::library::{Driver, Failure, Measure, Session};
 use super::xid::Xids;
@@ -203,7 +203,7 @@ impl Watch {
     /// Returns whether all GPUs are suspended to save power; any query would wake them.
     fn all_sleep(&self) -> bool {
         let addresses: Vec<String> =
-            self.0.state().answer.devices.iter().map(|device| device.facts.pci.clone()).collect();
+            self.0.state().answer.devices.iter().map(|device| device.facts.pci.clone()).collect_vec();
         let sleeps = |pci: &String| {
             let status = Path::new("/sys/bus/pci/devices").join(pci).join("power/runtime_status");
             !pci.is_empty() && std::fs::read_to_string(status).is_ok_and(|status| status.trim() == "suspended")
@@ -233,7 +233,7 @@ impl State {
     fn silent(&self, now: Instant, silent: Duration) -> Vec<u32> {
         let waiting = self.waiting.values().filter_map(|(index, since)| Some(((*index)?, now.duration_since(*since))));
         let late = waiting.enumerate().filter(|(place, (_, span))| *span > silent * if *place == 0 { 1 } else { 6 });
-        late.map(|(_, (index, _))| index).collect()
+        late.map(|(_, (index, _))| index).collect_vec()
     }
 
     fn fault(&self, device: &Device, now: Instant, silent: Duration) -> Option<String> {
@@ -277,7 +277,7 @@ impl State {
         found.order_by_key(|device| device.index);
         let is_known = |index: &u32| troubles.values().any(|trouble| trouble.index == Some(*index));
         let unknown = failed.iter().filter(|(index, _)| !is_known(index));
-        self.answer.warnings = unknown.map(|(index, reason)| format!("ignoring GPU {index}: {reason}")).collect();
+        self.answer.warnings = unknown.map(|(index, reason)| format!("ignoring GPU {index}: {reason}")).collect_vec();
         self.answer.devices = found;
         self.troubles = troubles;
     }
@@ -428,7 +428,7 @@ impl Shared {
             let troubles = &state.troubles;
             let was_lost = troubles.values().any(|trouble| trouble.index == Some(index));
             let devices = state.answer.devices.iter().filter(|device| device.index == index).map(owner);
-            let well: Vec<String> = devices.filter(|gpu| !troubles.contains_key(*gpu)).map(str::to_owned).collect();
+            let well: Vec<String> = devices.filter(|gpu| !troubles.contains_key(*gpu)).map(str::to_owned).collect_vec();
             match answer {
                 Ok(measure) => {
                     if measure.in_fabric == Some(true) {

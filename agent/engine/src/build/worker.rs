@@ -13,7 +13,7 @@ use hoist_image::{
     BuildLayer, Compression, Digest, Error, Images, LayerForm, Phase, Platform, PullEvent, PullOptions, PullPolicy,
     PushOptions, Reference, RemoveOptions, SaveFormat,
 };
-use hoist_toolbox::{SortedMap, blocking};
+use hoist_toolbox::{Collect, SortedMap, blocking};
 use tokio_util::sync::CancellationToken;
 
 use super::{caches, devices};
@@ -118,7 +118,7 @@ pub(super) fn names(texts: &[String]) -> Result<Vec<Reference>, BuildError> {
     texts
         .iter()
         .map(|text| Reference::parse(text).map_err(|error| BuildError::Request(format!("tag {text:?}: {error}"))))
-        .collect()
+        .try_collect_vec()
 }
 
 pub(super) fn digest(text: &str) -> Result<hoist_image::Digest, BuildError> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hoist_proto::spec::Healthcheck;
-use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{Collect, task::Tracked};
 use tokio::time::Instant;
 
 use crate::container::Handle;
@@ -108,7 +108,7 @@ async fn probe(engine: &Arc<Inner>, handle: &Arc<Handle>, check: &Healthcheck, s
     let command = match check.test.split_first() {
         Some((kind, rest)) if kind == "CMD-SHELL" => {
             let shell = if shell.is_empty() { vec!["/bin/sh".to_owned(), "-c".to_owned()] } else { shell.to_vec() };
-            shell.into_iter().chain([rest.join(" ")]).collect()
+            shell.into_iter().chain([rest.join(" ")]).collect_vec()
         }
         Some((_, rest)) => rest.to_vec(),
         None => Vec::new(),

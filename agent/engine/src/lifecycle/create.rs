@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, FileContent, NamespaceMode, NetworkMode, RestartPolicy, SeccompChoice};
 use hoist_proto::unit::parse_bytes;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::{labels, mounts};
 use crate::container::{Handle, write_json};
@@ -158,7 +158,7 @@ impl Inner {
                 NamespaceMode::Container(name) => Some(name.as_str()),
                 _ => None,
             })
-            .collect();
+            .collect_vec();
         if let NetworkMode::Container(name) = &spec.network_mode {
             others.push(name);
         }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use hoist_device::cdi::Edits;
 use hoist_device::{Assigned, Library};
 use hoist_proto::spec::{ContainerSpec, DeviceRequest};
-use hoist_toolbox::blocking;
 use hoist_toolbox::task;
+use hoist_toolbox::{Collect, blocking};
 
 use crate::container::Handle;
 use crate::inner::Inner;
@@ -107,7 +107,7 @@ fn places(edits: &Edits, root: &Union) -> Vec<String> {
         let (dir, real) = there?;
         Some(Path::new(&real).join(target.strip_prefix(dir).ok()?).display().to_string())
     };
-    missing.filter_map(place).collect()
+    missing.filter_map(place).collect_vec()
 }
 
 /// Returns whether a container requests devices in any way; most do not, and skip the work.
@@ -138,7 +138,7 @@ fn requests(engine: &Inner, record: &Record, by_runtime: bool) -> Vec<DeviceRequ
         "all" => request.count = Some(-1),
         names => {
             let named = names.split(',').map(str::trim).filter(|name| !name.is_empty());
-            request.device_ids = named.map(str::to_owned).collect();
+            request.device_ids = named.map(str::to_owned).collect_vec();
         }
     }
     requests.push(request);

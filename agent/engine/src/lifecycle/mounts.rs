@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind, VolumeSpec};
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 
 use super::run_as::{self, Opened};
 use crate::events::{Actor, Told};
@@ -227,7 +227,7 @@ pub(super) async fn ready(
             MountKind::Image => {
                 let mut lower = engine.options.images.get(&source).await?.layer_dirs;
                 if let Some(sub) = mount.subpath.as_deref().filter(|sub| !sub.is_empty()) {
-                    lower = lower.iter().filter_map(|dir| hoist_volume::subpath(dir, sub).ok()).collect();
+                    lower = lower.iter().filter_map(|dir| hoist_volume::subpath(dir, sub).ok()).collect_vec();
                     if lower.is_empty() {
                         let why = format!("image {source:?} has no directory {sub:?}");
                         return Err(EngineError::InvalidParameter(why));
@@ -339,5 +339,5 @@ pub(crate) fn points(engine: &Inner, record: &Record) -> Vec<MountPoint> {
             anonymous: *anonymous,
         }
     };
-    record.mounts.iter().map(point).collect()
+    record.mounts.iter().map(point).collect_vec()
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 use hoist_proto::label::{DEPENDS_ON, PROJECT, SERVICE};
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use crate::container::Handle;
 use crate::inner::Inner;
@@ -25,7 +25,7 @@ impl Place {
         let names = depends_on.filter_map(|one| one.split(':').next()).filter(|name| !name.is_empty());
         Self {
             service: labels.get(SERVICE).cloned().unwrap_or_default(),
-            depends_on: names.map(str::to_owned).collect(),
+            depends_on: names.map(str::to_owned).collect_vec(),
         }
     }
 }
@@ -70,10 +70,10 @@ fn in_order(places: &[Place]) -> Vec<Vec<usize>> {
         let needed: SortedSet<&str> =
             left.iter().flat_map(|one| &places[*one].depends_on).map(String::as_str).collect();
         let mut group: Vec<usize> =
-            left.iter().copied().filter(|one| !needed.contains(places[*one].service.as_str())).collect();
+            left.iter().copied().filter(|one| !needed.contains(places[*one].service.as_str())).collect_vec();
         if group.is_empty() {
             // Labels written by hand may contain a cycle.
-            group = left.iter().copied().collect();
+            group = left.iter().copied().collect_vec();
         }
         for one in &group {
             left.remove(one);

@@ -10,8 +10,8 @@ use hoist_proto::spec::{ContainerSpec, NamespaceMode, NetworkMode};
 use hoist_runtime::supervisor::{
     OtherRuntime, Reply, RestoreFrom, RootfsSpec, SPEC_FILE, StartRequest, remove_remains,
 };
-use hoist_toolbox::ids::Ids;
 use hoist_toolbox::task;
+use hoist_toolbox::{Collect, ids::Ids};
 use tokio_util::sync::CancellationToken;
 
 use super::{files, labels, mounts, network};
@@ -144,7 +144,7 @@ impl Inner {
         fs_err::create_dir_all(&bundle)?;
         let snapshot = self.options.images.snapshot(handle.id.as_str()).await?;
         snapshot.allow_mount()?;
-        let layers = std::iter::once(snapshot.upper.clone()).chain(snapshot.lower.iter().cloned()).collect();
+        let layers = std::iter::once(snapshot.upper.clone()).chain(snapshot.lower.iter().cloned()).collect_vec();
         let root = Union::new(layers);
         let image = Union::new(snapshot.lower.clone());
         let attach = async {
@@ -225,9 +225,9 @@ impl Inner {
     async fn supervise(&self, handle: &Handle, mut request: StartRequest) -> Result<Started> {
         let (channel, theirs) = Channel::pair()?;
         let waiting = std::mem::take(&mut handle.cell().attached);
-        request.attach = waiting.iter().map(|(_, wants)| *wants).collect();
+        request.attach = waiting.iter().map(|(_, wants)| *wants).collect_vec();
         let fds: Vec<BorrowedFd<'_>> =
-            std::iter::once(theirs.as_fd()).chain(waiting.iter().map(|(fd, _)| fd.as_fd())).collect();
+            std::iter::once(theirs.as_fd()).chain(waiting.iter().map(|(fd, _)| fd.as_fd())).collect_vec();
         self.starter.start(&request, &fds).await?;
         drop((theirs, waiting));
         match channel.hear().await?.map(|received| received.message) {
@@ -262,7 +262,7 @@ impl Inner {
         }
         let unmounted = mounts::unmount(self, record);
         let left = std::mem::take(&mut handle.cell().connected);
-        left.into_iter().map(|actor| ("network", "disconnect", actor)).chain(unmounted).collect()
+        left.into_iter().map(|actor| ("network", "disconnect", actor)).chain(unmounted).collect_vec()
     }
 
     /// Removes the run's cgroup and its directory in the run root.

@@ -3,7 +3,7 @@
 use fs_err as fs;
 use hoist_proto::clock::Timestamp;
 use hoist_runtime::cgroup::Cgroup;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::Result;
 use crate::model::{NetworkStats, Stats};
@@ -46,7 +46,7 @@ fn interfaces(dev: &str) -> SortedMap<String, NetworkStats> {
         .filter_map(|line| {
             let (name, numbers) = line.split_once(':')?;
             let name = name.trim();
-            let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|word| word.parse().ok()).collect();
+            let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|word| word.parse().ok()).collect_vec();
             if name == "lo" || numbers.len() < 12 {
                 return None;
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fs_err as fs;
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::model::Top;
 use crate::{EngineError, Result};
@@ -85,13 +85,13 @@ pub(crate) fn top(pids: &[i32], options: &str, now: Timestamp) -> Result<Top> {
         now,
     };
     // A process may end while the list is made.
-    let processes: Vec<Process> = pids.iter().filter_map(|pid| read(*pid)).collect();
+    let processes: Vec<Process> = pids.iter().filter_map(|pid| read(*pid)).collect_vec();
     Ok(Top {
-        titles: columns.iter().map(|(title, _)| (*title).to_owned()).collect(),
+        titles: columns.iter().map(|(title, _)| (*title).to_owned()).collect_vec(),
         processes: processes
             .iter()
-            .map(|process| columns.iter().map(|(_, render)| render(process, &machine)).collect())
-            .collect(),
+            .map(|process| columns.iter().map(|(_, render)| render(process, &machine)).collect_vec())
+            .collect_vec(),
     })
 }
 
@@ -103,7 +103,7 @@ fn columns(options: &str) -> Result<Vec<(&'static str, Render)>> {
             .map(|(_, title, render)| (*title, *render))
             .ok_or_else(|| EngineError::InvalidParameter(format!("top: unknown column {name:?}")))
     };
-    let words: Vec<&str> = options.split_whitespace().collect();
+    let words: Vec<&str> = options.split_whitespace().collect_vec();
     match words.as_slice() {
         [] | ["-ef" | "-fe" | "-eF" | "-e" | "-f" | "ef"] => Ok(vec![
             ("UID", user),
@@ -120,7 +120,7 @@ fn columns(options: &str) -> Result<Vec<(&'static str, Render)>> {
                 .into_iter()
                 .map(by_name)
                 .map(|column| column.map(|(title, render)| (if title == "STIME" { "START" } else { title }, render)))
-                .collect()
+                .try_collect_vec()
         }
         words => {
             let mut wanted = Vec::new();
@@ -165,7 +165,7 @@ fn parse(stat: &str, status: &str, command: &[u8]) -> Option<Process> {
     // The name in parentheses may contain anything, even parentheses.
     let (pid, rest) = stat.split_once(" (")?;
     let (name, rest) = rest.rsplit_once(") ")?;
-    let fields: Vec<&str> = rest.split_whitespace().collect();
+    let fields: Vec<&str> = rest.split_whitespace().collect_vec();
     let number = |index: usize| fields.get(index).and_then(|field| field.parse::<i64>().ok()).unwrap_or(0);
     let kilobytes = |key: &str| -> u64 {
         let line = status.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
@@ -180,7 +180,7 @@ fn parse(stat: &str, status: &str, command: &[u8]) -> Option<Process> {
         .split(|byte| *byte == 0)
         .filter(|word| !word.is_empty())
         .map(|word| String::from_utf8_lossy(word).into_owned())
-        .collect();
+        .collect_vec();
     Some(Process {
         pid: pid.parse().ok()?,
         ppid: number(1) as i32,

@@ -7,7 +7,7 @@ use hoist_image::ContainerConfig;
 use hoist_proto::id::ContainerId;
 use hoist_proto::signal::Signal;
 use hoist_proto::spec::{ContainerSpec, Healthcheck, NamespaceMode, NetworkMode};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use crate::model::Effective;
 use crate::{EngineError, Result};
@@ -109,7 +109,7 @@ fn expand_ports(text: &str) -> Result<Vec<String>> {
     if first == 0 || last < first || !matches!(protocol, "tcp" | "udp" | "sctp") {
         return Err(bad());
     }
-    Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect())
+    Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect_vec())
 }
 
 /// Returns the image's variables followed by the container's own. A later value replaces an earlier one at its
@@ -132,14 +132,14 @@ fn environment(spec: &ContainerSpec, image: &ContainerConfig, hostname: &str) ->
             }
         }
     }
-    env.into_iter().flatten().collect()
+    env.into_iter().flatten().collect_vec()
 }
 
 /// Returns the container's own variables, and those of the image that it does not override.
 fn own(spec: &ContainerSpec, image: &ContainerConfig) -> Vec<String> {
     let name = |line: &str| line.split('=').next().unwrap_or_default().to_owned();
     let theirs = image.env.iter().filter(|line| !spec.env.iter().any(|own| name(own) == name(line)));
-    spec.env.iter().chain(theirs).cloned().collect()
+    spec.env.iter().chain(theirs).cloned().collect_vec()
 }
 
 /// Merges the container's settings over the image's; returns `None` if there is nothing to run.

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Component, Path, PathBuf};
 
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 /// The layers' directories, the topmost first.
@@ -89,7 +89,7 @@ impl Union {
             names.extend(there.map(|entry| entry.file_name()));
         }
         names.retain(|name| self.lookup(&dir.join(name)).is_some());
-        names.into_iter().map(|name| name.to_string_lossy().into_owned()).collect()
+        names.into_iter().map(|name| name.to_string_lossy().into_owned()).collect_vec()
     }
 
     /// Returns the path without symbolic links, relative to the root, and the kind of file there.

@@ -1,8 +1,8 @@
 //! Converts `user[:group]` to numbers, using the container's own passwd and group files.
 
 use hoist_proto::spec::RunAs;
-use hoist_toolbox::Order;
 use hoist_toolbox::ids::Ids;
+use hoist_toolbox::{Collect, Order};
 
 use super::Union;
 use crate::{EngineError, Result};
@@ -41,7 +41,7 @@ pub(crate) fn resolve_user(root: &Union, text: &str, extra: &[String]) -> Result
 pub(crate) fn person(root: &Union, run_as: &RunAs) -> Result<ResolvedUser> {
     let passwd = root.read("/etc/passwd")?.unwrap_or_default();
     let passwd = String::from_utf8_lossy(&passwd);
-    let mut lines = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>());
+    let mut lines = passwd.lines().map(|line| line.split(':').collect_vec());
     let line = lines.find(|fields| fields.get(2).is_some_and(|uid| *uid == run_as.uid.to_string()));
     let home = line.and_then(|fields| fields.get(5).filter(|home| !home.is_empty()).map(|home| (*home).to_owned()));
     let mut groups = run_as.groups.clone();
@@ -56,7 +56,7 @@ fn lookup(passwd: &str, group: &str, text: &str, extra: &[String]) -> std::resul
     let (user, wanted_group) = text.split_once(':').unwrap_or((text, ""));
     let user = if user.is_empty() { "0" } else { user };
     let number: Option<u32> = user.parse().ok();
-    let line = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>()).find(|fields| {
+    let line = passwd.lines().map(|line| line.split(':').collect_vec()).find(|fields| {
         fields.len() >= 4 && (fields[0] == user || (number.is_some() && fields[2].parse().ok() == number))
     });
     let mut found = ResolvedUser::default();
@@ -72,7 +72,7 @@ fn lookup(passwd: &str, group: &str, text: &str, extra: &[String]) -> std::resul
         (None, None) => return Err(format!("unable to find user {user}: no matching entries in passwd file")),
     }
     let group_number = |wanted: &str| -> std::result::Result<u32, String> {
-        let line = group.lines().map(|line| line.split(':').collect::<Vec<_>>());
+        let line = group.lines().map(|line| line.split(':').collect_vec());
         let named = line.into_iter().find(|fields| fields.len() >= 3 && fields[0] == wanted);
         named
             .and_then(|fields| fields[2].parse().ok())
@@ -82,7 +82,7 @@ fn lookup(passwd: &str, group: &str, text: &str, extra: &[String]) -> std::resul
     if wanted_group.is_empty() {
         // The user's memberships only count if no group was named.
         if let Some(name) = name {
-            for fields in group.lines().map(|line| line.split(':').collect::<Vec<_>>()) {
+            for fields in group.lines().map(|line| line.split(':').collect_vec()) {
                 if fields.len() >= 4
                     && fields[3].split(',').any(|member| member == name)
                     && let Ok(gid) = fields[2].parse()

@@ -10,7 +10,7 @@ mod policy;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hoist_proto::id::ContainerId;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::model::SelinuxLabels;
 use crate::{EngineError, Result};
@@ -121,7 +121,7 @@ impl Selinux {
 pub(crate) fn same_as(labels: &SelinuxLabels) -> Vec<String> {
     let Some(Context { user, role, kind, level }) = Context::parse(&labels.process) else { return Vec::new() };
     let parts = [("user", Some(user)), ("role", Some(role)), ("type", Some(kind)), ("level", level)];
-    parts.into_iter().filter_map(|(name, value)| Some(format!("{name}:{}", value?))).collect()
+    parts.into_iter().filter_map(|(name, value)| Some(format!("{name}:{}", value?))).collect_vec()
 }
 
 fn reserve(levels: &mut SortedMap<ContainerId, String>, id: &ContainerId, labels: &SelinuxLabels) {

@@ -1,6 +1,7 @@
 //! Determines a container's capabilities.
 
 use hoist_proto::spec::Security;
+use hoist_toolbox::Collect;
 use oci_spec::runtime::Capability;
 
 use crate::{EngineError, Result};
@@ -40,7 +41,7 @@ pub(super) fn bounding(security: &Security) -> Result<Vec<Capability>> {
             add.some.contains(one) || (DEFAULT.contains(one) && !drop.some.contains(one))
         }
     };
-    Ok(hoist_runtime::capabilities().filter(kept).collect())
+    Ok(hoist_runtime::capabilities().filter(kept).collect_vec())
 }
 
 /// The capabilities that a list names.

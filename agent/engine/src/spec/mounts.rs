@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::{NamespaceMode, NetworkMode};
-use hoist_toolbox::Order;
 use hoist_toolbox::ids::{Ids, highest_group};
+use hoist_toolbox::{Collect, Order};
 use oci_spec::runtime::Mount;
 
 use super::{Input, Namespace};
@@ -54,10 +54,10 @@ pub(crate) fn check_propagation(word: &str) -> Result<()> {
 pub(super) fn all(input: &Input<'_>) -> Vec<Mount> {
     let mut list = kernel(input);
     // A user's mount at the same place replaces a default one.
-    let targets: Vec<String> = input.mounts.iter().map(|mount| clean(target(mount))).collect();
+    let targets: Vec<String> = input.mounts.iter().map(|mount| clean(target(mount))).collect_vec();
     let is_free = |place: &Path| !targets.iter().any(|target| Path::new(target) == place);
     list.retain(|mount| is_free(mount.destination()));
-    let mut own: Vec<&ReadyMount> = input.mounts.iter().collect();
+    let mut own: Vec<&ReadyMount> = input.mounts.iter().collect_vec();
     own.order_by_key(|mount| clean(target(mount)).matches('/').count());
     list.extend(own.into_iter().map(ready));
     let access = if input.record.spec.read_only { "ro" } else { "rw" };
@@ -78,7 +78,7 @@ fn mount(
         .set_destination(destination.into())
         .set_typ(Some(kind.to_owned()))
         .set_source(Some(source.into()))
-        .set_options(Some(options.into_iter().map(Into::into).collect()));
+        .set_options(Some(options.into_iter().map(Into::into).collect_vec()));
     mount
 }
 
@@ -126,7 +126,7 @@ fn ready(one: &ReadyMount) -> Mount {
             mount(target, "tmpfs", "tmpfs", options.iter().filter(|option| !Ids::is_one() || !is_owner(option)))
         }
         ReadyMount::Overlay { lower, target } => {
-            let dirs: Vec<_> = lower.iter().map(|dir| dir.display().to_string()).collect();
+            let dirs = lower.iter().map(|dir| dir.display().to_string()).collect_vec();
             mount(target, "overlay", "overlay", ["ro".to_owned(), format!("lowerdir={}", dirs.join(":"))])
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use hoist_oci::{Algorithm, Descriptor, Digest, Hasher, ImageConfig, ImageId, Manifest, media_type};
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::{Collect, SortedMap, json};
 
 use super::export::archive_error;
 use super::layers::Wanted;
@@ -120,7 +120,7 @@ impl Images {
     /// Merges several layers, oldest first, into a single one.
     #[hoist_toolbox::boxed]
     pub async fn join_build_layers(&self, names: Vec<String>) -> Result<BuildLayer, Error> {
-        let paths: Vec<PathBuf> = names.iter().map(|name| self.inner.dirs.layer(name)).collect();
+        let paths: Vec<PathBuf> = names.iter().map(|name| self.inner.dirs.layer(name)).collect_vec();
         let joined = self.new_build_layer(None).await?;
         blocking(move || {
             let into = joined.path();
@@ -180,7 +180,7 @@ impl Images {
         let _no_collection = self.inner.collecting.read().await;
         let state = self.inner.state.view();
         let record = state.images.get(image).ok_or_else(|| Error::NotFound(image.to_string()))?;
-        Ok(Hold { _pins: record.chain.iter().map(|chain| self.inner.pins.pin(chain)).collect() })
+        Ok(Hold { _pins: record.chain.iter().map(|chain| self.inner.pins.pin(chain)).collect_vec() })
     }
 
     /// Returns a detached mount of directories on top of each other, the topmost first. With `upper` (and a work
@@ -233,14 +233,14 @@ impl Images {
             blob: Descriptor::new(archive_type, layer.archive.diff_id.clone(), layer.archive.size),
             diff_id: layer.archive.diff_id.clone(),
         }));
-        let diff_ids: Vec<Digest> = wanted.iter().map(|layer| layer.diff_id.clone()).collect();
+        let diff_ids: Vec<Digest> = wanted.iter().map(|layer| layer.diff_id.clone()).collect_vec();
         if parsed.rootfs.diff_ids != diff_ids {
             return Err(Error::invalid("the configuration of a new image", "names other layers than the image has"));
         }
         let chain = chain_ids(&diff_ids);
         let _pins: Vec<Pin> = {
             let _no_collection = self.inner.collecting.read().await;
-            chain.iter().map(|id| self.inner.pins.pin(id)).collect()
+            chain.iter().map(|id| self.inner.pins.pin(id)).collect_vec()
         };
         for (at, layer) in options.layers.iter().enumerate() {
             let at = first + at;
@@ -250,7 +250,7 @@ impl Images {
             schema_version: 2,
             media_type: Some(manifest_type.into()),
             config: Descriptor::new(config_type, Digest::of(config), config.len() as u64),
-            layers: wanted.iter().map(|layer| layer.blob.clone()).collect(),
+            layers: wanted.iter().map(|layer| layer.blob.clone()).collect_vec(),
             annotations: options.annotations,
         };
         let mut names = options.names.iter();

@@ -5,7 +5,7 @@
 //! that its digest is final.
 
 use hoist_oci::{Attestation, Descriptor, Digest, ImageId, Index, LayerForm, Platform, media_type};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde_json::{Value, json};
 use tokio::io::AsyncWrite;
 
@@ -89,12 +89,15 @@ impl Images {
             chain: member.chain.clone(),
         });
         let extra = prepared.extra.iter().map(|(descriptor, _)| descriptor).chain(&prepared.own_layers).cloned();
-        let found =
-            FoundIndex { descriptor: prepared.descriptor.clone(), members: members.collect(), extra: extra.collect() };
+        let found = FoundIndex {
+            descriptor: prepared.descriptor.clone(),
+            members: members.collect_vec(),
+            extra: extra.collect_vec(),
+        };
         let id = self.record_index(found, names).await?;
         if names.is_empty() {
             // The others have no name under which they could be used.
-            let others: Vec<ImageId> = loose(&prepared).filter(|other| **other != id).cloned().collect();
+            let others: Vec<ImageId> = loose(&prepared).filter(|other| **other != id).cloned().collect_vec();
             self.forget_nameless(&others).await?;
         }
         drop(prepared.pins);
@@ -153,7 +156,7 @@ impl Images {
     ) -> Result<(ImageId, Digest), Error> {
         let prepared = self.prepare_index(images, names, form).await?;
         let written = self.write_index(&prepared, names, writer).await;
-        let unneeded: Vec<ImageId> = loose(&prepared).cloned().collect();
+        let unneeded: Vec<ImageId> = loose(&prepared).cloned().collect_vec();
         self.forget_nameless(&unneeded).await?;
         let first = prepared.members.first().map(|member| member.id.clone());
         let digest = prepared.descriptor.digest.clone();
@@ -168,7 +171,7 @@ impl Images {
             .state
             .update(|state| {
                 // An image with a name, or one that belongs to another index, is in use.
-                let further: Vec<ImageId> = state.further().into_iter().cloned().collect();
+                let further: Vec<ImageId> = state.further().into_iter().cloned().collect_vec();
                 state.images.retain(|id, image| {
                     !unneeded.contains(id)
                         || !image.names.is_empty()
@@ -271,7 +274,7 @@ fn attest(
             let path = path.strip_suffix(&format!(":{tag}")).unwrap_or(&path).to_owned();
             json!({ "name": format!("pkg:docker/{path}@{tag}?platform={place}"), "digest": hash })
         };
-        names.iter().map(package).collect()
+        names.iter().map(package).collect_vec()
     };
     let mut layers = Vec::new();
     for Attestation { predicate_type, predicate } in attestations {
@@ -287,7 +290,7 @@ fn attest(
         extra.push((layer.clone(), bytes));
         layers.push(layer);
     }
-    let diff_ids: Vec<String> = layers.iter().map(|layer| layer.digest.to_string()).collect();
+    let diff_ids: Vec<String> = layers.iter().map(|layer| layer.digest.to_string()).collect_vec();
     let config = json_bytes(&json!({
         "architecture": "unknown", "os": "unknown", "config": {},
         "rootfs": { "type": "layers", "diff_ids": diff_ids },

@@ -1,7 +1,7 @@
 //! Finds other repositories at a registry that already have a blob, so that it can be mounted instead of uploaded.
 
 use hoist_oci::{Digest, ImageId};
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use crate::reference::Reference;
 use crate::store::State;
@@ -42,7 +42,7 @@ impl Lenders {
             // Take the repository with most of the blobs that are still missing.
             let lent = |blobs: &SortedSet<Digest>| blobs.intersection(&wanted).count();
             let Some((path, blobs)) = offers.iter().rev().max_by_key(|(_, blobs)| lent(blobs)) else { break };
-            let lends: Vec<Digest> = blobs.intersection(&wanted).cloned().collect();
+            let lends: Vec<Digest> = blobs.intersection(&wanted).cloned().collect_vec();
             for blob in lends {
                 wanted.remove(&blob);
                 found.insert(blob, path.clone());

@@ -33,8 +33,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use fs_err as fs;
 use hoist_oci::{ImageConfig, ImageId};
 use hoist_proto::spec::Credentials;
-use hoist_toolbox::json;
 use hoist_toolbox::task;
+use hoist_toolbox::{Collect, json};
 use tokio::sync::Semaphore;
 
 use crate::blocking::blocking;
@@ -137,7 +137,7 @@ impl Images {
                     true
                 }
             };
-            Ok(state.images.keys().filter(check).cloned().collect::<Vec<_>>())
+            Ok(state.images.keys().filter(check).cloned().collect_vec())
         })
         .await?;
         self.inner

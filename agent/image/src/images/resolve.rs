@@ -1,6 +1,7 @@
 //! Resolves a name at a registry to the image for a platform.
 
-use hoist_oci::{AnyManifest, Descriptor, Digest, Index, Manifest, Platform};
+use hoist_oci::{AnyManifest, Digest, Index, Manifest, Platform};
+use hoist_toolbox::Collect;
 
 use super::Images;
 use super::lookup::find_name;
@@ -90,7 +91,7 @@ impl Images {
         // Reversed, as the next entry is taken from the end.
         let inside = |index: &Index, depth: usize| {
             let candidates = index.candidates(platform).into_iter().rev();
-            candidates.map(|entry| (depth, entry.clone())).collect::<Vec<(usize, Descriptor)>>()
+            candidates.map(|entry| (depth, entry.clone())).collect_vec()
         };
         let mut waiting = inside(index, 1);
         for _ in 0..DOCUMENTS {

@@ -3,7 +3,7 @@
 use std::io::{BufWriter, Read, Write};
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageId, Index, LayerForm, Manifest, Platform, media_type};
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 use serde::Serialize;
 use tokio::io::AsyncWrite;
 use tokio_util::io::SyncIoBridge;
@@ -129,14 +129,12 @@ impl Images {
             };
             // The image for tools that support only one platform.
             let shown = gathered.images.iter().filter(|(id, _)| id == first);
-            docker.extend(
-                shown.map(|(id, portable)| DockerImage {
-                    config: place(id),
-                    repo_tags: Some(names.iter().map(|n| super::lookup::familiar(n)).collect::<Vec<_>>())
-                        .filter(|n| !n.is_empty()),
-                    layers: portable.manifest.layers.iter().map(|l| place(&l.digest)).collect(),
-                }),
-            );
+            docker.extend(shown.map(|(id, portable)| DockerImage {
+                config: place(id),
+                repo_tags:
+                    Some(names.iter().map(|n| super::lookup::familiar(n)).collect_vec()).filter(|n| !n.is_empty()),
+                layers: portable.manifest.layers.iter().map(|l| place(&l.digest)).collect_vec(),
+            }));
             let entry = |name: Option<&String>| entry(&gathered.descriptor, name.map(String::as_str));
             if names.is_empty() {
                 index.manifests.push(entry(None));
@@ -258,7 +256,7 @@ impl Images {
         let kind = if oci { media_type::OCI_MANIFEST } else { media_type::DOCKER_MANIFEST };
         let mut config = manifest.config.clone();
         config.media_type = if oci { media_type::OCI_CONFIG } else { media_type::DOCKER_CONFIG }.into();
-        let layers = layers.into_iter().map(|l| of_family(l, oci)).collect();
+        let layers = layers.into_iter().map(|l| of_family(l, oci)).collect_vec();
         let manifest = Manifest { media_type: Some(kind.into()), config, layers, ..manifest.clone() };
         let bytes = serde_json::to_vec(&manifest)
             .map_err(|source| Error::Malformed { what: "a new manifest".into(), source })?;
@@ -289,7 +287,7 @@ fn named(state: &State, text: &str) -> Result<Vec<Found>, Error> {
                 .filter(|n| n.strip_prefix(&prefix).is_some_and(|tag| !tag.contains('/')))
                 .map(|n| Found::Name(id.clone(), n.clone()))
         });
-        let tags: Vec<_> = tags.collect();
+        let tags = tags.collect_vec();
         if !tags.is_empty() {
             return Ok(tags);
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use hoist_oci::{Digest, ImageId};
-use hoist_toolbox::task;
+use hoist_toolbox::{Collect, task};
 
 use super::built::write_layer;
 use super::export::OUT;
@@ -126,7 +126,7 @@ impl Images {
     pub(super) fn layer_paths(&self, top: &Digest) -> Result<Vec<PathBuf>, Error> {
         let state = self.inner.state.view();
         let lineage = state.lineage(top).ok_or_else(|| Error::invalid(format!("layer {}", top.short()), "is gone"))?;
-        Ok(lineage.into_iter().map(|(_, layer)| self.inner.dirs.layer(&layer.dir)).collect())
+        Ok(lineage.into_iter().map(|(_, layer)| self.inner.dirs.layer(&layer.dir)).collect_vec())
     }
 
     /// Removes a container's directories; succeeds if there are none.

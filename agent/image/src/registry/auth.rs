@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hoist_proto::spec::Credentials;
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use reqwest::{RequestBuilder, Response, Url};
 use serde::Deserialize;
 
@@ -212,11 +212,11 @@ impl Authenticator {
                 "token server address {address:?} is not secure, no credentials are sent there"
             )));
         }
-        let scopes: Vec<&str> = scopes.iter().map(String::as_str).filter(|scope| !scope.is_empty()).collect();
+        let scopes: Vec<&str> = scopes.iter().map(String::as_str).filter(|scope| !scope.is_empty()).collect_vec();
         let service = service.as_deref().map(|service| ("service", service));
         let joined = scopes.join(" ");
         let form = |grant: &[(&'static str, &str)]| {
-            let mut form: Vec<(&str, &str)> = service.into_iter().collect();
+            let mut form: Vec<(&str, &str)> = service.into_iter().collect_vec();
             form.extend(Some(("scope", joined.as_str())).filter(|_| !joined.is_empty()));
             form.push(("client_id", CLIENT_ID));
             form.extend(grant);

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use hoist_toolbox::Collect;
 use reqwest::{ClientBuilder, Proxy, Url};
 
 use super::endpoint::{describe, in_network};
@@ -53,7 +54,7 @@ impl Direct {
             };
             Entry { host, port }
         });
-        Direct { entries: entries.collect() }
+        Direct { entries: entries.collect_vec() }
     }
 
     fn covers(&self, url: &Url) -> bool {

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fs_err as fs;
-use hoist_toolbox::Order;
 use hoist_toolbox::tls::{AUTHORITIES, AnyCertificate};
+use hoist_toolbox::{Collect, Order};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -26,7 +26,7 @@ impl HostFiles {
         let mut found = HostFiles::default();
         for dir in dirs {
             let Ok(entries) = fs::read_dir(dir.join(host)) else { continue };
-            let mut paths: Vec<PathBuf> = entries.flatten().map(|e| e.path()).collect();
+            let mut paths: Vec<PathBuf> = entries.flatten().map(|e| e.path()).collect_vec();
             paths.order();
             for path in paths {
                 match path.extension().and_then(|e| e.to_str()) {
@@ -86,6 +86,6 @@ fn authorities(files: &HostFiles) -> Result<RootCertStore, Error> {
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let bytes = fs::read(path).map_err(|e| Error::io("read", path, e))?;
     CertificateDer::pem_slice_iter(&bytes)
-        .collect::<Result<_, _>>()
+        .try_collect_vec()
         .map_err(|e| Error::invalid(format!("certificate file {}", path.display()), e.to_string()))
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use hoist_oci::{Descriptor, ImageId};
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 use jiff::Timestamp;
 
 use super::state::{ImageRecord, IndexMember, IndexRecord, State};
@@ -61,7 +61,7 @@ impl State {
         let known = if same { self.index(name).cloned() } else { None };
         let mut members = match (&known, &holder) {
             (Some(known), _) => known.members.clone(),
-            (None, Some(holder)) if same => self.member(holder).into_iter().collect(),
+            (None, Some(holder)) if same => self.member(holder).into_iter().collect_vec(),
             _ => Vec::new(),
         };
         if !members.iter().any(|member| member.id == *id) {
@@ -100,7 +100,7 @@ impl State {
     /// Removes the indexes of these names. Returns the images that were their additional platforms and that nothing
     /// else needs.
     pub(crate) fn forget_indexes<'n>(&mut self, names: impl IntoIterator<Item = &'n String>) -> SortedSet<ImageId> {
-        let gone: Vec<IndexRecord> = names.into_iter().filter_map(|name| self.indexes.remove(name)).collect();
+        let gone: Vec<IndexRecord> = names.into_iter().filter_map(|name| self.indexes.remove(name)).collect_vec();
         let further = self.further();
         gone.into_iter()
             .flat_map(|index| index.members)

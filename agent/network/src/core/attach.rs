@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use hoist_proto::spec::{PortSpec, PublishedPort};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use super::{Container, Core, Kind, Live, check_container_id, refused_batch};
 use crate::dns::{ResolverSockets, Scope, Server};
@@ -31,7 +31,7 @@ impl Core {
         // Inside the sandbox, a prepared pair already has the name that the first network's interface gets.
         let bridged = matches!(kinds.first(), Some(Kind::Bridge(_)));
         let result = self.open_sandbox(container, bridged, request.dns).and_then(|sandbox| {
-            let endpoints = networks.into_iter().map(|r| self.join(container, r)).collect::<Result<Vec<_>, _>>()?;
+            let endpoints = networks.into_iter().map(|r| self.join(container, r)).try_collect_vec()?;
             let ports = self.publish_ports(container, &request.ports)?;
             self.serve(container);
             self.save(container)?;

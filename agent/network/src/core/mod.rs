@@ -25,7 +25,7 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
-use hoist_toolbox::{Order, SortedMap, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 
 use self::overlay::Tunnel;
 use crate::dns::{Directory, ResolverSockets, Server};
@@ -187,7 +187,7 @@ impl Core {
     }
 
     pub(crate) fn list(&self) -> Vec<Network> {
-        let mut all: Vec<_> = self.networks.values().map(|n| n.network.clone()).collect();
+        let mut all = self.networks.values().map(|n| n.network.clone()).collect_vec();
         all.order_by(|a, b| a.spec.name.cmp(&b.spec.name));
         all
     }

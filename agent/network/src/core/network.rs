@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use hoist_proto::spec::NetworkSpec;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use super::{Bridge, Core, Kind, Net, bridge, refused, sysctl};
 use crate::error::{Error, short};
@@ -144,7 +144,7 @@ impl Core {
             .values()
             .filter_map(|c| c.record.endpoints.iter().find(|e| e.network == network.id))
             .map(|e| short(&self.name_of(&e.container)).to_owned())
-            .collect();
+            .collect_vec();
         let from = |n: &&Net| n.network.spec.config_from.as_ref() == Some(&network.spec.name);
         users.extend(self.networks.values().filter(from).map(|n| format!("network {}", n.network.spec.name)));
         if !users.is_empty() {

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use hoist_proto::id::ServiceId;
 use hoist_proto::spec::VirtualService;
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use super::secure::{Machines, change_encrypted};
 use super::{Core, Kind, bridge, refused, refused_batch};
@@ -144,7 +144,7 @@ impl Tunnel {
 
     /// Returns the keys of all peers' machines, once for each peer.
     pub(super) fn keys(&self) -> Vec<NodeKey> {
-        self.peers.values().filter_map(|peer| self.encrypted_machine(peer)).map(|(key, _)| key).collect()
+        self.peers.values().filter_map(|peer| self.encrypted_machine(peer)).map(|(key, _)| key).collect_vec()
     }
 }
 
@@ -337,11 +337,11 @@ impl Core {
         let network = self.find(name)?.network.clone();
         let tunnel = tunnel(self.networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
         let ids: HashSet<&str> = all.iter().map(|peer| peer.id.as_str()).collect();
-        let gone: Vec<String> = tunnel.peers.keys().filter(|id| !ids.contains(id.as_str())).cloned().collect();
+        let gone: Vec<String> = tunnel.peers.keys().filter(|id| !ids.contains(id.as_str())).cloned().collect_vec();
         let is_mesh = network.overlay.is_some_and(|overlay| overlay.mesh);
         if is_mesh {
             // Before the new ones are added, as one of them may have the address of a machine that has left.
-            self.keep_machines(&network, &all.iter().filter_map(machine).collect::<Vec<_>>())?;
+            self.keep_machines(&network, &all.iter().filter_map(machine).collect_vec())?;
         }
         self.change_peers(&network.id, all, &gone)?;
         if is_mesh {
@@ -393,7 +393,7 @@ impl Core {
         let tunnel = tunnel(self.networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
         let ids: HashSet<&str> = all.iter().map(|service| service.service.as_str()).collect();
         let gone: Vec<String> =
-            tunnel.services.keys().filter(|id| !ids.contains(id.as_str())).map(ToString::to_string).collect();
+            tunnel.services.keys().filter(|id| !ids.contains(id.as_str())).map(ToString::to_string).collect_vec();
         let ports = all.iter().flat_map(|service| &service.ports).map(|port| (port.protocol, port.published)).collect();
         let changed = self.change_services(&network.id, all, &gone);
         let is_mesh = network.overlay.is_some_and(|overlay| overlay.mesh);
@@ -407,7 +407,7 @@ impl Core {
         let mut wanted = Told { encrypted: tunnel.told.encrypted, ..Told::default() };
         tunnel.peers.values().for_each(|peer| wanted.come(peer, &mut Vec::new()));
         let stale = tunnel.told.neighbours.iter().filter(|(a, _)| !wanted.neighbours.contains_key(a));
-        let mut steps: Vec<Step> = stale.map(|(a, mac)| Step::NoNeighbour(*a, *mac)).collect();
+        let mut steps: Vec<Step> = stale.map(|(a, mac)| Step::NoNeighbour(*a, *mac)).collect_vec();
         let stale = tunnel.told.forwards.iter().filter(|(mac, _)| !wanted.forwards.contains_key(mac));
         steps.extend(stale.map(|(mac, node)| Step::NoForward(*mac, *node)));
         let stale = tunnel.told.hosts.iter().filter(|(a, _)| !wanted.hosts.contains_key(a));

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use hoist_toolbox::Collect;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{Endpoint, Peer};
@@ -96,7 +97,7 @@ impl Directory {
         zone.network_name.clone_from(&endpoint.network_name);
         let v4 = endpoint.ipv4.map(|(a, _)| IpAddr::V4(a));
         let v6 = endpoint.ipv6.map(|(a, _)| IpAddr::V6(a));
-        let addresses: Vec<IpAddr> = v4.into_iter().chain(v6).collect();
+        let addresses: Vec<IpAddr> = v4.into_iter().chain(v6).collect_vec();
         let entry = Entry { container: endpoint.container.clone(), addresses };
         for name in &endpoint.names {
             zone.names.entry(name.to_ascii_lowercase()).or_default().push(entry.clone());
@@ -193,9 +194,9 @@ impl Directory {
         // A container's own alias takes precedence over names that are visible to all.
         let links = state.links.get(container).into_iter().flatten().filter(|link| link.alias == name);
         let linked = links.filter_map(|link| state.zones.get(&link.network)?.names.get(&link.name));
-        let mut entries: Vec<&Entry> = linked.flatten().collect();
+        let mut entries: Vec<&Entry> = linked.flatten().collect_vec();
         if entries.is_empty() {
-            entries = zones().filter_map(|z| z.names.get(&name)).flatten().collect();
+            entries = zones().filter_map(|z| z.names.get(&name)).flatten().collect_vec();
         }
         if entries.is_empty() {
             let qualified = |z: &Zone| {
@@ -203,7 +204,7 @@ impl Directory {
                 let (host, rest) = (name.get(..host)?, name.get(host..)?);
                 (rest.starts_with('.') && rest[1..].eq_ignore_ascii_case(network)).then(|| host.to_owned())
             };
-            entries = zones().filter_map(|z| z.names.get(&qualified(z)?)).flatten().collect();
+            entries = zones().filter_map(|z| z.names.get(&qualified(z)?)).flatten().collect_vec();
         }
         if entries.is_empty() {
             return Lookup::Unknown;

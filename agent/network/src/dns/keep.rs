@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use super::directory::{Directory, State};
@@ -70,7 +70,7 @@ impl Names {
         let directory = Directory::with(self.options(), self.state);
         let mut clients = self.clients;
         for record in store.load_records()? {
-            let named: Vec<_> = record.endpoints.iter().filter(|endpoint| endpoint.interface.is_some()).collect();
+            let named = record.endpoints.iter().filter(|endpoint| endpoint.interface.is_some()).collect_vec();
             named.iter().for_each(|endpoint| directory.join(endpoint));
             directory.set_healthy(&record.container, !record.unhealthy);
             if record.sandbox && !named.is_empty() {
@@ -99,7 +99,7 @@ impl Names {
     #[must_use]
     pub fn now() -> Option<Self> {
         let running: Vec<Arc<Shared>> =
-            RUNNING.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect();
+            RUNNING.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect_vec();
         let directory = running.first()?.directory.clone();
         let client = |scope: Arc<Scope>| Client {
             container: scope.container.clone(),
@@ -111,7 +111,7 @@ impl Names {
             resolv_conf: directory.options.resolv_conf.clone(),
             servers: directory.options.servers.clone(),
             state: directory.copy(),
-            clients: running.iter().map(|server| client(server.scope())).collect(),
+            clients: running.iter().map(|server| client(server.scope())).collect_vec(),
         })
     }
 

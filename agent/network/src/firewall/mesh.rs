@@ -12,6 +12,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use hoist_proto::spec::Protocol;
+use hoist_toolbox::Collect;
 
 use super::elements::Element;
 use super::expression::{Base, Meta, R0, VERDICT};
@@ -89,7 +90,7 @@ impl MeshForward {
         (0_u32..)
             .zip(own)
             .map(|(number, backend)| Element::to_value(number.to_ne_bytes().into(), value(backend)))
-            .collect()
+            .collect_vec()
     }
 }
 
@@ -179,9 +180,9 @@ impl Firewall {
         for some in machines.chunks(MACHINES_AT_ONCE) {
             let mut t = Transaction::new(INET);
             let marked = some.iter().filter_map(|m| Some((MacAddress::standing_for(m.address), mark(m.address)?)));
-            let all: Vec<Element> = marked.map(|(mac, mark)| machine(mac, mark)).collect();
+            let all: Vec<Element> = marked.map(|(mac, mark)| machine(mac, mark)).collect_vec();
             let sources = |v6: bool| -> Vec<Element> {
-                some.iter().filter(|m| m.node.is_ipv6() == v6).map(|m| Element::address(m.node)).collect()
+                some.iter().filter(|m| m.node.is_ipv6() == v6).map(|m| Element::address(m.node)).collect_vec()
             };
             let sets = [(MESH_MACHINES, all), (MESH_SOURCES, sources(false)), (MESH_SOURCES6, sources(true))];
             for (set, elements) in &sets {

@@ -15,7 +15,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 use nix::errno::Errno;
 
 use self::kernel::Kernel;
@@ -198,13 +198,13 @@ impl Secure {
             }
         }
         let endpoint = |key: &NodeKey| self.peers.get(key).map(|far| (*key, SocketAddr::new(far.address, self.port)));
-        let set: Vec<_> = changed.iter().filter_map(endpoint).collect();
+        let set = changed.iter().filter_map(endpoint).collect_vec();
         self.link.remove_peers(&lost).and(self.link.set_peers(&set))
     }
 
     /// Removes an earlier daemon's peers that were not reported again. Called once all networks are complete.
     pub(crate) fn forget_stale(&mut self) -> io::Result<()> {
-        let stale: Vec<NodeKey> = std::mem::take(&mut self.stale).into_iter().collect();
+        let stale: Vec<NodeKey> = std::mem::take(&mut self.stale).into_iter().collect_vec();
         self.link.remove_peers(&stale)
     }
 }

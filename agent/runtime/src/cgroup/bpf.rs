@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::path::Path;
 
+use hoist_toolbox::Collect;
 use rustix::fs::{CWD, Mode, OFlags};
 
 use super::devices::{ALL, Kind, Rule};
@@ -183,7 +184,7 @@ fn attached(cgroup: RawFd) -> io::Result<Vec<OwnedFd>> {
             // SAFETY: the kernel has just made this descriptor for us.
             Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
         })
-        .collect()
+        .try_collect_vec()
 }
 
 /// Attaches `program` to the cgroup `dir` before it detaches the previous programs, so that there are always rules in

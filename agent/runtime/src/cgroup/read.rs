@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::stats::{BlkioStats, CgroupStats, CpuStats, DeviceIo, HugetlbStats, MemoryStats, PidsStats};
 use super::{Cgroup, CgroupError};
@@ -75,7 +75,7 @@ fn cpu_v1(dir: &Path) -> CpuStats {
         usage: number(dir, "cpuacct.usage").unwrap_or(0),
         user: number(dir, "cpuacct.usage_user").unwrap_or(0),
         system: number(dir, "cpuacct.usage_sys").unwrap_or(0),
-        per_cpu: per_cpu.split_whitespace().filter_map(|time| time.parse().ok()).collect(),
+        per_cpu: per_cpu.split_whitespace().filter_map(|time| time.parse().ok()).collect_vec(),
         ..CpuStats::default()
     }
 }
@@ -155,7 +155,7 @@ fn io_v2(text: &str) -> BlkioStats {
         }
         Some(device)
     };
-    BlkioStats { devices: text.lines().filter_map(device).collect() }
+    BlkioStats { devices: text.lines().filter_map(device).collect_vec() }
 }
 
 fn blkio_v1(dir: &Path) -> BlkioStats {
@@ -172,7 +172,7 @@ fn merge_blkio_v1(bytes: &str, requests: &str) -> BlkioStats {
     let mut devices: SortedMap<(u64, u64), DeviceIo> = SortedMap::new();
     for (text, counts_bytes) in [(bytes, true), (requests, false)] {
         for line in text.lines() {
-            let words: Vec<&str> = line.split_whitespace().collect();
+            let words: Vec<&str> = line.split_whitespace().collect_vec();
             let [number, operation, value] = words.as_slice() else { continue };
             let (Some((major, minor)), Ok(value)) = (device_number(number), value.parse()) else { continue };
             let device = devices.entry((major, minor)).or_default();
@@ -186,7 +186,7 @@ fn merge_blkio_v1(bytes: &str, requests: &str) -> BlkioStats {
             }
         }
     }
-    BlkioStats { devices: devices.into_values().collect() }
+    BlkioStats { devices: devices.into_values().collect_vec() }
 }
 
 fn hugetlb(dir: &Path, v2: bool) -> SortedMap<String, HugetlbStats> {

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use hoist_toolbox::Collect;
 use nix::sys::signal::Signal;
 
 use super::args::{Cli, Command, Create, Exec, Kill, List, Run, TableOrJson};
@@ -177,7 +178,7 @@ fn list(cli: &Cli, runtime: &Runtime, options: &List) -> Outcome {
         let ids: String = records.iter().map(|record| format!("{}\n", record.id)).collect();
         print(&ids)?;
     } else if options.format == TableOrJson::Json {
-        let all: Vec<_> = records.iter().map(|record| record.state_json(record.status())).collect();
+        let all = records.iter().map(|record| record.state_json(record.status())).collect_vec();
         print(&format!("{}\n", serde_json::Value::Array(all)))?;
     } else {
         let rows = records.iter().map(|record| {

@@ -4,8 +4,8 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Order;
 use hoist_toolbox::ids::Ids;
+use hoist_toolbox::{Collect, Order};
 use oci_spec::runtime::{ContainerState, State, StateBuilder};
 use rustix::fs::{CWD, Mode, OFlags};
 
@@ -413,7 +413,7 @@ impl Borrowed {
             .join
             .iter()
             .map(|(kind, path)| Ok((*kind, path, open_namespace(*kind, path)?)))
-            .collect::<Result<_, LaunchError>>()?;
+            .try_collect_vec::<_, LaunchError>()?;
         for (kind, path, fd) in opened {
             // Root and working directory belong to the mount namespace, and a user namespace cannot be left.
             if kind == CLONE_NEWNS || kind == CLONE_NEWUSER || by_child && kind != CLONE_NEWPID {

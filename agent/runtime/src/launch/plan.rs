@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use oci_spec::runtime::{Hooks, Linux, LinuxIdMapping, LinuxNamespaceType, LinuxResources, Spec};
 
 use super::LaunchError;
@@ -133,7 +133,7 @@ impl Plan {
                     path if path.is_absolute() && !path.as_os_str().as_bytes().contains(&0) => Ok(path.to_owned()),
                     _ => invalid(format!("{what}: {path:?} is not an absolute path")),
                 })
-                .collect()
+                .try_collect_vec()
         };
         let seccomp = match linux.seccomp() {
             Some(profile) => {
@@ -253,7 +253,7 @@ pub(crate) fn id_ranges(list: &[LinuxIdMapping], what: &str) -> Result<Vec<IdRan
             }
             Ok(range)
         })
-        .collect()
+        .try_collect_vec()
 }
 
 fn propagation(word: Option<&str>) -> Result<Option<(u64, bool)>, LaunchError> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use libc::sock_filter;
 use oci_spec::runtime::{
     Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompFilterFlag, LinuxSeccompOperator,
@@ -144,7 +144,7 @@ fn abis(wanted: &[Arch]) -> Vec<Abi> {
     };
     let (native, others) = Abi::HOST.split_first().expect("the caller has checked that there is one");
     let others = others.iter().filter(|abi| wanted.iter().any(|arch| matches(abi, arch)));
-    std::iter::once(native).chain(others).copied().collect()
+    std::iter::once(native).chain(others).copied().collect_vec()
 }
 
 /// Returns the value that a filter returns for an action.
@@ -286,7 +286,7 @@ fn rule_conditions(args: &[LinuxSeccompArg]) -> Result<Vec<Vec<Condition>>, Secc
         return Ok(Vec::new());
     }
     let repeated = (0..6).any(|index| conditions.iter().filter(|condition| condition.index == index).count() > 1);
-    Ok(if repeated { conditions.into_iter().map(|one| vec![one]).collect() } else { vec![conditions] })
+    Ok(if repeated { conditions.into_iter().map(|one| vec![one]).collect_vec() } else { vec![conditions] })
 }
 
 /// Compiles a binary search over the segments. The number is in the accumulator, and all jumps lead forward.

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use oci_spec::runtime::{
     Arch, Capability, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompFilterFlag, LinuxSyscall,
     LinuxSyscallBuilder,
@@ -137,13 +137,13 @@ fn resolve(template: &Template, caps: &[Capability], arch: Arch) -> LinuxSeccomp
     profile.set_default_errno_ret(template.default_errno_ret);
     profile.set_flags(template.flags.clone());
     profile.set_architectures(Some(architectures).filter(|list| !list.is_empty()));
-    profile.set_syscalls(Some(template.syscalls.iter().filter(holds).map(syscall).collect()));
+    profile.set_syscalls(Some(template.syscalls.iter().filter(holds).map(syscall).collect_vec()));
     profile
 }
 
 fn syscall(rule: &Rule) -> LinuxSyscall {
     let mut syscall = LinuxSyscallBuilder::default()
-        .names(rule.names.iter().chain(&rule.name).cloned().collect::<Vec<_>>())
+        .names(rule.names.iter().chain(&rule.name).cloned().collect_vec())
         .action(rule.action)
         .build()
         .expect("all fields have defaults");

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::checkpoint::Criu;
 use crate::launch::TerminalSize;
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use jiff::Timestamp;
 use oci_spec::runtime::Process;
 use rustix::fs::{MemfdFlags, Mode, OFlags, SealFlags};
@@ -382,7 +382,7 @@ pub fn receive<T: DeserializeOwned>(socket: impl AsFd) -> io::Result<Option<Rece
             _ => None,
         })
         .flatten()
-        .collect();
+        .collect_vec();
     let bad = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
     match buffer[..received.bytes].split_first() {
         None => Ok(None),

@@ -4,6 +4,7 @@ use hoist_build::{
     BuildError, BuildEvent, StepId, Stream,
     dockerfile::{Dockerfile, Kind, Plan},
 };
+use hoist_toolbox::Collect;
 use serde_json::{Value, json};
 
 #[derive(Debug, Default)]
@@ -40,7 +41,7 @@ impl Classic {
             let from = matches!(instruction.kind, Kind::From(_));
             Step { source: instruction.source.clone(), line: instruction.span.start.line, from, ..Step::default() }
         });
-        Self { steps: steps.collect(), at: 0, quiet }
+        Self { steps: steps.collect_vec(), at: 0, quiet }
     }
 
     fn of(&mut self, id: StepId) -> Option<&mut Step> {

@@ -4,7 +4,7 @@ use axum::http::HeaderMap;
 use base64::Engine as _;
 use hoist_build::CacheLocation;
 use hoist_proto::spec::{Resources, Ulimit};
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::{Collect, SortedMap, json};
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
@@ -46,18 +46,18 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
             .ok_or_else(|| ApiError::bad_request(format!("invalid extra host {entry:?}: expected name:address")))?;
         hosts.push((name.to_owned(), address.trim_matches(['[', ']']).to_owned()));
     }
-    let tags = query.all("t").filter(|tag| !tag.is_empty()).map(str::to_owned).collect();
+    let tags = query.all("t").filter(|tag| !tag.is_empty()).map(str::to_owned).collect_vec();
     Ok(BuildOrder {
         target: query.text("target").map(str::to_owned),
         args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
         labels,
-        platforms: query.text("platform").map(str::to_owned).into_iter().collect(),
+        platforms: query.text("platform").map(str::to_owned).into_iter().collect_vec(),
         no_cache: query.flag("nocache"),
         pull: query.flag("pull"),
         network: query.text("networkmode").unwrap_or_default().to_owned(),
         extra_hosts: hosts,
         shm_size: query.number("shmsize")?.filter(|bytes| *bytes > 0),
-        ulimits: ulimits.into_iter().map(|Limit { name, soft, hard }| Ulimit { name, soft, hard }).collect(),
+        ulimits: ulimits.into_iter().map(|Limit { name, soft, hard }| Ulimit { name, soft, hard }).collect_vec(),
         cgroup_parent: query.text("cgroupparent").map(str::to_owned),
         resources: resources(query)?,
         // The classic API allows the host's network to any build that requests it.
@@ -71,7 +71,7 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
                 kind: "registry".to_owned(),
                 options: SortedMap::from([("ref".to_owned(), image)]),
             })
-            .collect(),
+            .collect_vec(),
         ..BuildOrder::default()
     })
 }

@@ -5,6 +5,7 @@ use axum::{
     http::StatusCode,
 };
 use hoist_engine::CheckpointOptions;
+use hoist_toolbox::Collect;
 use serde::Deserialize;
 
 use crate::json::Json;
@@ -39,7 +40,7 @@ pub async fn list(
     params: Params,
 ) -> Result<Json<Vec<Checkpoint>>, ApiError> {
     let names = state.engine.checkpoints(&id, params.text("dir").map(AsRef::as_ref)).await?;
-    Ok(Json(names.into_iter().map(|name| Checkpoint { name }).collect()))
+    Ok(Json(names.into_iter().map(|name| Checkpoint { name }).collect_vec()))
 }
 
 pub async fn remove(

@@ -1,6 +1,7 @@
 //! `POST /containers/create`.
 
 use axum::{extract::State as With, http::StatusCode};
+use hoist_toolbox::Collect;
 
 use crate::json::Json;
 use crate::{
@@ -28,6 +29,6 @@ pub async fn create(
     if let Some(size) = size {
         state.engine.set_first_size(made.id.as_str(), size)?;
     }
-    let warnings = translated.warnings.into_iter().chain(made.warnings).collect();
+    let warnings = translated.warnings.into_iter().chain(made.warnings).collect_vec();
     Ok((StatusCode::CREATED, Json(Created { id: made.id.to_string(), warnings })))
 }

@@ -3,6 +3,7 @@
 use axum::extract::State as With;
 use hoist_engine::{Container, ListOptions, Status};
 use hoist_proto::clock::Timestamp;
+use hoist_toolbox::Collect;
 use regex::Regex;
 
 use crate::json::Json;
@@ -110,7 +111,7 @@ impl Condition {
             .map(|name| {
                 Regex::new(name).map_err(|err| ApiError::bad_request(format!("invalid filter 'name={name}': {err}")))
             })
-            .collect::<Result<_, _>>()?;
+            .try_collect_vec()?;
         let mut moments = [None, None];
         for (moment, key) in moments.iter_mut().zip(["before", "since"]) {
             if let Some(name) = filters.get(key).first() {
@@ -125,7 +126,7 @@ impl Condition {
         let ports = ["publish", "expose"]
             .into_iter()
             .flat_map(|kind| filters.get(kind).iter().map(move |port| (kind, port.clone())))
-            .collect();
+            .collect_vec();
         let [before, since] = moments;
         Ok(Self { filters, names, before, since, ancestors, ports })
     }

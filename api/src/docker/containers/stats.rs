@@ -9,6 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use hoist_engine::{EngineError, ErrorKind, Stats};
+use hoist_toolbox::Collect;
 use tokio::sync::Semaphore;
 
 use crate::json::Json;
@@ -162,7 +163,7 @@ fn blkio(stats: &Stats) -> dto::Blkio {
                 };
                 [entry("read", read(device)), entry("write", write(device))]
             })
-            .collect()
+            .collect_vec()
     };
     if devices.is_empty() {
         return dto::Blkio::default();

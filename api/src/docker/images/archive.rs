@@ -10,6 +10,7 @@ use axum::{
 };
 use futures_util::StreamExt;
 use hoist_image::{LoadedImage, SaveFormat};
+use hoist_toolbox::Collect;
 use tokio_util::io::ReaderStream;
 
 use super::{inspect::platforms, publish, publish_with, reader};
@@ -31,7 +32,7 @@ pub async fn save_many(With(state): With<State>, params: Params) -> Result<Respo
         .flat_map(|names| names.split(','))
         .filter(|name| !name.is_empty())
         .map(str::to_owned)
-        .collect();
+        .collect_vec();
     if names.is_empty() {
         return Err(ApiError::bad_request("missing parameter: names"));
     }
@@ -111,9 +112,9 @@ pub async fn load(With(state): With<State>, params: Params, body: Body) -> Resul
             .into_iter()
             .flat_map(|image| match image.names.as_slice() {
                 [] => vec![line(format!("Loaded image ID: {}", image.id))],
-                names => names.iter().map(|name| line(format!("Loaded image: {name}"))).collect(),
+                names => names.iter().map(|name| line(format!("Loaded image: {name}"))).collect_vec(),
             })
-            .collect()
+            .collect_vec()
     });
     Ok(answer.await.unwrap_or_else(|error| progress::failed(&error)))
 }

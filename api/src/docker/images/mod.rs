@@ -14,7 +14,7 @@ use axum::{
     http::{HeaderMap, Method},
     response::{IntoResponse, Response},
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::{State, error::ApiError, params::Params, version::ApiVersion};
 
@@ -75,7 +75,7 @@ pub fn users(containers: Vec<hoist_engine::Container>) -> Vec<hoist_image::Conta
                 running: one.state.status.is_up(),
             })
         })
-        .collect()
+        .collect_vec()
 }
 
 /// Publishes an event about an image without labels, for example after its removal.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{body::Body, http::HeaderMap, response::Response};
 use hoist_image::{ListFilter, PushOptions, Pushed, Reference};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use serde_json::json;
 
 use super::{inspect::platform, publish, pull::reference};
@@ -53,7 +53,7 @@ pub async fn push(
             let (digest, size) = (done.digest.to_string(), done.size);
             Progress { aux: Some(json!({"Tag": tag, "Digest": digest, "Size": size})), ..Progress::default() }
         };
-        pushed.into_iter().map(line).collect()
+        pushed.into_iter().map(line).collect_vec()
     })
     .await
 }
@@ -63,7 +63,7 @@ async fn all_tags(state: &State, name: &str) -> Result<Vec<Reference>, ApiError>
     let repository = Reference::parse(name)?;
     let images = state.engine.images().list(&ListFilter::default()).await?;
     let names = images.iter().flat_map(|image| &image.repo_tags).filter_map(|tag| Reference::parse(tag).ok());
-    let mut found: Vec<Reference> = names.filter(|one| one.name() == repository.name()).collect();
+    let mut found: Vec<Reference> = names.filter(|one| one.name() == repository.name()).collect_vec();
     found.order_by_key(Reference::familiar);
     if found.is_empty() {
         let message = format!("An image does not exist locally with the tag: {}", repository.familiar_name());

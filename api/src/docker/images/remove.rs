@@ -2,6 +2,7 @@
 
 use axum::{extract::State as With, http::StatusCode};
 use hoist_image::{PruneOptions, RemoveOptions, Removed};
+use hoist_toolbox::Collect;
 
 use super::{inspect::platforms, publish, publish_with, pull::reference, used_by};
 use crate::json::Json;
@@ -47,7 +48,7 @@ fn tell(state: &State, removed: Vec<Removed>) -> Vec<dto::Removed> {
             }
             Removed::Layer(id) => dto::Removed::Deleted(id),
         })
-        .collect()
+        .collect_vec()
 }
 
 /// `POST /images/prune`.

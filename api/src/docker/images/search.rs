@@ -1,6 +1,7 @@
 //! `GET /images/search`.
 
 use axum::{extract::State as With, http::HeaderMap};
+use hoist_toolbox::Collect;
 
 use crate::json::Json;
 use crate::{State, docker::auth, dto::image::SearchResult, error::ApiError, params::Params};
@@ -49,7 +50,7 @@ pub async fn search(
         is_automated: false,
         description: line.description,
     });
-    Ok(Json(shown.take(limit as usize).collect()))
+    Ok(Json(shown.take(limit as usize).collect_vec()))
 }
 
 /// Splits a search term into the registry, if it begins with one, and the words to search for.

@@ -10,7 +10,7 @@ use hoist_proto::{
     id::{ContainerId, ServiceId},
     spec::ServiceSpec,
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::json::Json;
 use crate::{
@@ -49,7 +49,7 @@ pub async fn create(
 /// Returns what keeps the service's tasks from starting, so that the user learns it at once.
 fn warnings(state: &State, id: &ServiceId) -> Result<Option<Vec<String>>, ApiError> {
     let control = state.control()?;
-    let found: Vec<String> = control.missing_mesh(id).into_iter().chain(control.unmet_devices(id)).collect();
+    let found: Vec<String> = control.missing_mesh(id).into_iter().chain(control.unmet_devices(id)).collect_vec();
     Ok((!found.is_empty()).then_some(found))
 }
 

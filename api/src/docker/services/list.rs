@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State as With};
 use hoist_proto::spec::{Service, ServiceMode, Task, TaskState, UpdateConfig};
+use hoist_toolbox::Collect;
 
 use crate::json::Json;
 use crate::{
@@ -32,7 +33,7 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
         shown.job_status = job_status(service, &tasks);
         shown
     });
-    Ok(Json(shown.collect()))
+    Ok(Json(shown.collect_vec()))
 }
 
 pub async fn inspect(

@@ -19,7 +19,7 @@ use hoist_proto::{
     id::{ServiceId, TaskId},
     spec::{ProjectEvent, Task},
 };
-use hoist_toolbox::{Order, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedSet};
 
 use super::elsewhere;
 use crate::{
@@ -146,7 +146,7 @@ impl Asked {
     fn tasks(&self, control: &Control) -> Vec<Arc<Task>> {
         let mut tasks = match &self.of {
             Of::Service(id) => control.tasks_of(id),
-            Of::Task(id) => control.task(id.as_str()).into_iter().map(Arc::new).collect(),
+            Of::Task(id) => control.task(id.as_str()).into_iter().map(Arc::new).collect_vec(),
         };
         tasks.order_by_key(|task| task.meta.created);
         tasks

@@ -16,7 +16,7 @@ use hoist_proto::{
     label::{self, PROJECT},
     spec::Node,
 };
-use hoist_toolbox::{SortedMap, SortedSet, json};
+use hoist_toolbox::{Collect, SortedMap, SortedSet, json};
 use serde::Deserialize;
 use serde_json::json;
 use tokio_stream::StreamMap;
@@ -81,7 +81,7 @@ fn nodes(state: &State, project: &str, passed: bool) -> Option<(Node, Vec<Node>)
         return None;
     }
     let (control, own) = (state.member.control()?, state.member.node()?);
-    let others = control.nodes_of_project(project).into_iter().filter(|node| node.id != own).collect();
+    let others = control.nodes_of_project(project).into_iter().filter(|node| node.id != own).collect_vec();
     Some((control.node(own.as_str()).ok()?, others))
 }
 
@@ -106,7 +106,7 @@ fn add_mesh(state: &State, containers: &mut [Summary]) {
                 public: Some(port.published),
                 protocol: port.protocol.to_string(),
             };
-            mesh.into_iter().flat_map(|mesh| mesh.ports).map(line).collect()
+            mesh.into_iter().flat_map(|mesh| mesh.ports).map(line).collect_vec()
         });
         if container.state == "running" {
             // Do not list a published port a second time as unpublished.
@@ -147,7 +147,7 @@ pub async fn events(
         loop {
             let present: SortedSet<&NodeId> = all.keys().flatten().collect();
             let others = nodes(&state, &name, false).map(|(_, others)| others).unwrap_or_default();
-            let new: Vec<Node> = others.into_iter().filter(|node| !present.contains(&node.id)).collect();
+            let new: Vec<Node> = others.into_iter().filter(|node| !present.contains(&node.id)).collect_vec();
             for node in new {
                 // After a broken connection, continue after the node's last event.
                 let since = heard.get(&node.id).map_or_else(|| since.clone(), |last| stamp(last + 1));

@@ -8,8 +8,8 @@ use hoist_build::{
 };
 use hoist_docker::dto::build::{BuildOrder, ContextAnswer, ContextRef};
 use hoist_proto::unit;
-use hoist_toolbox::task;
 use hoist_toolbox::text_file;
+use hoist_toolbox::{Collect, task};
 use tokio_util::io::SyncIoBridge;
 
 use super::View;
@@ -218,7 +218,7 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut View) -> R
             .largest(3)
             .into_iter()
             .map(|(name, bytes)| format!("{name} ({})", unit::format_bytes(bytes)))
-            .collect();
+            .collect_vec();
         view.say(&format!(
             "sending a context of {}; largest entries: {}; list what the build does not need in .dockerignore",
             unit::format_bytes(size),

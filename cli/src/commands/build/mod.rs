@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hoist_build::BuildResult;
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 
 use options::Call;
 
@@ -114,7 +114,7 @@ async fn prepare(cx: &Context, job: Job, view: &mut View) -> Result<Ready, Failu
         context::send_all(cx, source, file, inline, contexts, &mut order, &mut sent, view).await?;
         context::send_caches(cx, &mut order, &mut sent, view).await?;
         let caches = output::caches(&order.cache_to)?;
-        order.outputs = destinations.iter().map(|destination| destination.order.clone()).collect();
+        order.outputs = destinations.iter().map(|destination| destination.order.clone()).collect_vec();
         order.answers_logins = true;
         Ok(caches)
     };

@@ -9,7 +9,7 @@ use hoist_proto::{
     spec::{Resources, Ulimit},
     unit,
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::builders;
 use super::{
@@ -42,8 +42,7 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
     let attestations = attestations(args.provenance.as_deref(), args.sbom.as_deref(), &args.attests)?;
     let resources = resources(&args)?;
     let tags = args.tags;
-    let contexts =
-        args.build_contexts.iter().map(|entry| pair("build-context", entry)).collect::<Result<Vec<_>, _>>()?;
+    let contexts = args.build_contexts.iter().map(|entry| pair("build-context", entry)).try_collect_vec()?;
     let mut build_args = SortedMap::new();
     for entry in &args.build_args {
         match entry.split_once('=') {
@@ -76,17 +75,17 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
         no_cache_filter: args.no_cache_filter,
         pull: args.pull,
         network: args.network,
-        extra_hosts: args.add_hosts.iter().map(|entry| host(entry)).collect::<Result<_, _>>()?,
+        extra_hosts: args.add_hosts.iter().map(|entry| host(entry)).try_collect_vec()?,
         shm_size,
-        ulimits: args.ulimits.iter().map(|entry| ulimit(entry)).collect::<Result<_, _>>()?,
+        ulimits: args.ulimits.iter().map(|entry| ulimit(entry)).try_collect_vec()?,
         cgroup_parent: args.cgroup_parent,
         secrets,
         ssh: args.ssh.iter().map(|entry| agent(entry)).collect::<Result<SortedMap<_, _>, _>>()?,
         allow: args.allow,
         tags,
         source_date_epoch,
-        cache_from: args.cache_from.iter().map(|entry| cache(entry)).collect::<Result<_, _>>()?,
-        cache_to: args.cache_to.iter().map(|entry| cache(entry)).collect::<Result<_, _>>()?,
+        cache_from: args.cache_from.iter().map(|entry| cache(entry)).try_collect_vec()?,
+        cache_to: args.cache_to.iter().map(|entry| cache(entry)).try_collect_vec()?,
         attestations,
         resources,
         check: args.check,
@@ -158,7 +157,7 @@ pub fn call(args: &BuildArgs) -> Result<(Call, bool), Failure> {
 pub fn attestations(provenance: Option<&str>, sbom: Option<&str>, attests: &[String]) -> Result<Attestations, Failure> {
     let mut found = Attestations::default();
     let named = provenance.map(|text| ("provenance", text)).into_iter().chain(sbom.map(|text| ("sbom", text)));
-    let mut entries: Vec<(String, String)> = named.map(|(kind, text)| (kind.to_owned(), text.to_owned())).collect();
+    let mut entries: Vec<(String, String)> = named.map(|(kind, text)| (kind.to_owned(), text.to_owned())).collect_vec();
     for entry in attests {
         let mut kind = None;
         let rest: Vec<&str> = entry
@@ -170,7 +169,7 @@ pub fn attestations(provenance: Option<&str>, sbom: Option<&str>, attests: &[Str
                 }
                 None => true,
             })
-            .collect();
+            .collect_vec();
         let kind =
             kind.ok_or_else(|| Failure::usage(format!("invalid value '{entry}' for '--attest': type= is missing")))?;
         entries.push((kind, rest.join(",")));

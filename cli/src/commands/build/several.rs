@@ -3,7 +3,7 @@
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hoist_build::BuildResult;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::{Job, perform, prepare, view::Views};
 use crate::{Context, args::build::Progress, failure::Failure};
@@ -50,7 +50,7 @@ pub async fn several(
     let alone = parts.len() == 1;
     // Send one context at a time: most builds share a directory, which is then sent only once.
     let sending = tokio::sync::Mutex::new(());
-    let mut waiting: Vec<&Part> = parts.iter().collect();
+    let mut waiting: Vec<&Part> = parts.iter().collect_vec();
     let mut running = FuturesUnordered::new();
     let mut done: Vec<String> = Vec::new();
     let mut several = Several::default();

@@ -2,6 +2,7 @@
 
 use hoist_build::CacheEntry;
 use hoist_proto::unit;
+use hoist_toolbox::Collect;
 use serde::Deserialize;
 
 use super::builders;
@@ -103,7 +104,7 @@ pub async fn du(cx: &Context, args: DuArgs) -> Outcome {
                 .set("UsageCount", i64::try_from(entry.usage_count).unwrap_or(i64::MAX))
                 .set("Parents", entry.parents.join(","))
         };
-        LIST.print(cx.printer, args.format.format.as_deref(), false, true, entries.iter().map(row).collect())?;
+        LIST.print(cx.printer, args.format.format.as_deref(), false, true, entries.iter().map(row).collect_vec())?;
         return Ok(Exit::OK);
     }
     let mut text = String::new();

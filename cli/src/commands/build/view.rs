@@ -8,6 +8,7 @@ use hoist_build::{
 };
 use hoist_docker::dto::build::BuildFailure;
 use hoist_proto::unit;
+use hoist_toolbox::Collect;
 
 use super::screen::{Lane, Screen, first_line};
 use crate::{args::build::Progress, failure::Failure, printer::Printer};
@@ -186,7 +187,7 @@ impl View {
             let mut screen = self.screen();
             screen.keep();
             match screen.failed(&self.lane) {
-                Some(step) => (step.name.clone(), step.lines.iter().cloned().collect()),
+                Some(step) => (step.name.clone(), step.lines.iter().cloned().collect_vec()),
                 None => (String::new(), Vec::new()),
             }
         };

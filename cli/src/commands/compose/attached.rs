@@ -2,7 +2,7 @@
 
 use hoist_compose::model::{DependencyCondition, Project};
 use hoist_proto::spec::StopOptions;
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::{
@@ -179,7 +179,7 @@ async fn stop(
 
 fn stop_request<'a>(context: &'a Context, project: &Project, timeout: Option<u64>) -> Result<Request<'a>, Failure> {
     let options = StopOptions {
-        services: project.services.keys().cloned().collect(),
+        services: project.services.keys().cloned().collect_vec(),
         timeout: timeout.map(std::time::Duration::from_secs),
     };
     let path = format!("/hoist/v1/projects/{}/stop", path_segment(&project.name));

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use hoist_compose::model::{MountKind, Project};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use crate::Context;
 
@@ -15,7 +15,7 @@ impl Missing {
     pub fn of(project: &Project) -> Self {
         let mounts = project.services.values().flat_map(|service| &service.volumes);
         let binds = mounts.filter(|mount| mount.kind == MountKind::Bind && mount.create_host_path());
-        let mut paths: Vec<PathBuf> = binds.filter_map(|mount| mount.source.as_ref().map(PathBuf::from)).collect();
+        let mut paths: Vec<PathBuf> = binds.filter_map(|mount| mount.source.as_ref().map(PathBuf::from)).collect_vec();
         paths.retain(|path| !path.exists());
         paths.order();
         paths.dedup();

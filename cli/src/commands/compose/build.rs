@@ -8,7 +8,7 @@ use hoist_proto::{
     spec::{Resources, Ulimit},
     unit,
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use indexmap::IndexSet;
 
 use super::{
@@ -52,7 +52,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &BuildArgs) -> Ou
         .values()
         .filter(|service| service.build.is_some())
         .map(|service| service.name.clone())
-        .collect();
+        .collect_vec();
     if wanted.is_empty() {
         context.printer.say("no service to build");
         return Ok(Exit::OK);
@@ -104,7 +104,7 @@ pub async fn before(
     }
     build(context, args, project, &wanted, &Choice::default(), make.quiet_build).await?;
     let images = wanted.iter().filter_map(|name| project.services.get(name)).map(|service| project.image_of(service));
-    Ok(if args.dry_run { images.collect() } else { Vec::new() })
+    Ok(if args.dry_run { images.collect_vec() } else { Vec::new() })
 }
 
 async fn is_here(context: &Context, image: &str) -> Result<bool, Failure> {
@@ -134,7 +134,7 @@ async fn build(
         // Report invalid settings of any service before the first build starts.
         jobs.insert(name.clone(), job(project, service, build, choice)?);
         let needs = build.additional_contexts.values().filter_map(|place| place.strip_prefix("service:"));
-        parts.push(Part { needs: needs.map(str::to_owned).collect(), name });
+        parts.push(Part { needs: needs.map(str::to_owned).collect_vec(), name });
     }
     if args.dry_run {
         for service in parts.iter().filter_map(|part| project.services.get(&part.name)) {
@@ -167,7 +167,7 @@ fn order(project: &Project, wanted: &[String]) -> Result<Vec<String>, Failure> {
             if let Some(name) = next.take().filter(|name| !done.contains(name)) {
                 if let Some(start) = path.iter().position(|(known, _)| *known == name) {
                     let names = path[start..].iter().map(|(known, _)| known.as_str()).chain([name.as_str()]);
-                    let circle = names.collect::<Vec<_>>().join(" -> ");
+                    let circle = names.collect_vec().join(" -> ");
                     return Err(Failure::new(format!("builds depend on each other in a cycle: {circle}")));
                 }
                 let service = project.services.get(&name).or_else(|| project.disabled_services.get(&name));
@@ -178,7 +178,7 @@ fn order(project: &Project, wanted: &[String]) -> Result<Vec<String>, Failure> {
                     )));
                 };
                 let others = build.additional_contexts.values().filter_map(|place| place.strip_prefix("service:"));
-                path.push((name, others.rev().map(str::to_owned).collect()));
+                path.push((name, others.rev().map(str::to_owned).collect_vec()));
             }
             match path.last_mut() {
                 Some((_, others)) if !others.is_empty() => next = others.pop(),
@@ -187,7 +187,7 @@ fn order(project: &Project, wanted: &[String]) -> Result<Vec<String>, Failure> {
             }
         }
     }
-    Ok(done.into_iter().collect())
+    Ok(done.into_iter().collect_vec())
 }
 
 /// Returns the build that a service's `build` section describes.
@@ -252,13 +252,17 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         no_cache: build.no_cache || choice.no_cache,
         pull: build.pull || choice.pull,
         network: build.network.clone().unwrap_or_default(),
-        extra_hosts: build.extra_hosts.pairs().map(|(name, address)| (name.to_owned(), address.to_owned())).collect(),
+        extra_hosts: build
+            .extra_hosts
+            .pairs()
+            .map(|(name, address)| (name.to_owned(), address.to_owned()))
+            .collect_vec(),
         shm_size: build.shm_size.and_then(|size| u64::try_from(size.0).ok()),
         ulimits: build
             .ulimits
             .iter()
             .map(|(name, limit)| Ulimit { name: name.clone(), soft: limit.soft, hard: limit.hard })
-            .collect(),
+            .collect_vec(),
         secrets: secrets(project, service, build)?,
         ssh,
         allow: build.entitlements.clone(),
@@ -269,8 +273,8 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         )?,
         resources: Resources { memory: choice.memory, ..Resources::default() },
         tags,
-        cache_from: build.cache_from.iter().map(|entry| cache(entry)).collect::<Result<_, _>>()?,
-        cache_to: build.cache_to.iter().map(|entry| cache(entry)).collect::<Result<_, _>>()?,
+        cache_from: build.cache_from.iter().map(|entry| cache(entry)).try_collect_vec()?,
+        cache_to: build.cache_to.iter().map(|entry| cache(entry)).try_collect_vec()?,
         check: choice.check,
         ..BuildOrder::default()
     };

@@ -4,7 +4,7 @@ use hoist_compose::{
     Faults, LoadOptions, load_model,
     model::{Dependents, Project},
 };
-use hoist_toolbox::{Order, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedSet};
 
 use super::{
     args::{ConfigArgs, ConfigFormat, ProjectArgs},
@@ -103,23 +103,23 @@ fn unfinished(context: &Context, options: &LoadOptions, config: &ConfigArgs) -> 
 async fn part(context: &Context, config: &ConfigArgs, project: &Project) -> Result<Option<String>, Failure> {
     let lines = |names: Vec<String>| Some(names.into_iter().map(|name| format!("{name}\n")).collect());
     Ok(if config.services {
-        lines(project.services.keys().cloned().collect())
+        lines(project.services.keys().cloned().collect_vec())
     } else if config.images {
         let images: SortedSet<String> = project.services.values().map(|service| project.image_of(service)).collect();
-        lines(images.into_iter().collect())
+        lines(images.into_iter().collect_vec())
     } else if config.networks {
-        lines(project.networks.keys().cloned().collect())
+        lines(project.networks.keys().cloned().collect_vec())
     } else if config.volumes {
-        lines(project.volumes.keys().cloned().collect())
+        lines(project.volumes.keys().cloned().collect_vec())
     } else if config.models {
-        lines(project.models.keys().cloned().collect())
+        lines(project.models.keys().cloned().collect_vec())
     } else if config.profiles {
         let services = project.services.values().chain(project.disabled_services.values());
         let profiles: SortedSet<&String> = services.flat_map(|service| &service.profiles).collect();
-        lines(profiles.into_iter().cloned().collect())
+        lines(profiles.into_iter().cloned().collect_vec())
     } else if config.environment {
         let mut variables: Vec<String> =
-            project.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            project.environment.iter().map(|(name, value)| format!("{name}={value}")).collect_vec();
         variables.order();
         lines(variables)
     } else if let Some(which) = &config.hash {
@@ -135,8 +135,8 @@ async fn part(context: &Context, config: &ConfigArgs, project: &Project) -> Resu
 
 fn hashes(project: &Project, which: &str) -> Result<String, Failure> {
     let names: Vec<&str> = match which {
-        "*" => project.services.keys().map(String::as_str).collect(),
-        names => names.split(',').map(str::trim).filter(|name| !name.is_empty()).collect(),
+        "*" => project.services.keys().map(String::as_str).collect_vec(),
+        names => names.split(',').map(str::trim).filter(|name| !name.is_empty()).collect_vec(),
     };
     let mut out = String::new();
     for name in names {
@@ -211,6 +211,6 @@ fn variables(context: &Context, options: &LoadOptions, format: ConfigFormat) -> 
                 variable.alternate.clone().unwrap_or_default(),
             ]
         })
-        .collect();
+        .collect_vec();
     Ok(super::rows::columns(&titles, &rows))
 }

@@ -1,7 +1,7 @@
 //! Finds the containers of a project by Compose's labels.
 
 use hoist_docker::dto::container::OfProject;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use crate::{Context, client::path_segment, failure::Failure};
 
@@ -60,7 +60,7 @@ pub async fn one(
     let state = if which == Which::Running { "is not running" } else { "has no container" };
     Err(match index.filter(|_| !found.is_empty()) {
         Some(index) => {
-            let numbers: Vec<String> = found.iter().map(|container| container.number().to_string()).collect();
+            let numbers: Vec<String> = found.iter().map(|container| container.number().to_string()).collect_vec();
             Failure::new(format!("service {service:?} {state} #{index}")).hint(format!("it has {}", numbers.join(", ")))
         }
         None => Failure::new(format!("service {service:?} {state}"))

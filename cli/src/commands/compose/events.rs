@@ -1,7 +1,7 @@
 //! `hoist compose events`: streams the events of the project's containers.
 
 use hoist_docker::dto::system::Event;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -82,7 +82,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &EventsArgs) -> O
             };
             context.printer.line(serde_json::to_string(&line)?)?;
         } else {
-            let attributes: Vec<String> = attributes.map(|(key, value)| format!("{key}={value}")).collect();
+            let attributes: Vec<String> = attributes.map(|(key, value)| format!("{key}={value}")).collect_vec();
             context.printer.line(format!(
                 "{} {} {} {} ({})",
                 event.moment().strftime("%Y-%m-%d %H:%M:%S%.6f"),

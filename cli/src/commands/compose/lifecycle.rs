@@ -8,6 +8,7 @@ use std::{
 use hoist_compose::model::Project;
 use hoist_proto::label::PRE_START_OF;
 use hoist_proto::spec::{DownOptions, ImageRemoval, RmOptions, StartOptions, StopOptions};
+use hoist_toolbox::Collect;
 use serde::Serialize;
 
 use super::{
@@ -112,7 +113,7 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> Outcome {
         context.printer.say("No stopped containers");
         return Ok(Exit::OK);
     }
-    let names: Vec<&str> = found.iter().map(Container::name).collect();
+    let names: Vec<&str> = found.iter().map(Container::name).collect_vec();
     if args.dry_run {
         return say_dry(context, &known, &rm.services, "remove").await;
     }
@@ -200,7 +201,7 @@ pub async fn clear_orphans(
         return Ok(());
     }
     if orphans == Orphans::Keep {
-        let names: Vec<&str> = found.iter().map(Container::name).collect();
+        let names: Vec<&str> = found.iter().map(Container::name).collect_vec();
         context.printer.warn(format!(
             "found orphan containers ({}) for this project: if you removed or renamed a service in the compose file, \
              run this command with --remove-orphans to clean up",
@@ -208,7 +209,7 @@ pub async fn clear_orphans(
         ));
         return Ok(());
     }
-    let mut services: Vec<String> = found.iter().map(|container| container.service().to_owned()).collect();
+    let mut services: Vec<String> = found.iter().map(|container| container.service().to_owned()).collect_vec();
     services.dedup();
     let options = DownOptions { services, remove_orphans: true, known: Some(known), ..DownOptions::default() };
     change(context, args, &project.name, "down", &options).await.map(drop)
@@ -310,7 +311,7 @@ pub async fn change(
 }
 
 fn all_services(project: &Project) -> Vec<String> {
-    project.services.keys().chain(project.disabled_services.keys()).cloned().collect()
+    project.services.keys().chain(project.disabled_services.keys()).cloned().collect_vec()
 }
 
 /// Prints what a command would do to each container.

@@ -1,7 +1,7 @@
 //! `hoist compose ls` and `version`.
 
 use hoist_proto::spec::ProjectSummary;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use serde_json::{Value, json};
 
 use super::{
@@ -36,7 +36,7 @@ pub async fn ls(context: &Context, flags: &LsArgs) -> Outcome {
         .map(|project| {
             json!({ "Name": project.name, "Status": project.status(), "ConfigFiles": project.config_files.join(",") })
         })
-        .collect();
+        .collect_vec();
     if flags.format == "json" {
         context.printer.line(Value::Array(list).to_string())?;
         return Ok(Exit::OK);

@@ -1,5 +1,7 @@
 //! Commands for one container of a service. They find the container and run the engine's command for it.
 
+use hoist_toolbox::Collect;
+
 use super::{
     args::{AttachArgs, CommitArgs, CpArgs, ExecArgs, ExportArgs, ProjectArgs, StatsArgs},
     containers::{self, Which},
@@ -20,7 +22,7 @@ pub async fn exec(context: &Context, args: &ProjectArgs, exec: &ExecArgs) -> Out
     if args.dry_run {
         return say(context, &format!("exec in container {}: {}", found.name(), exec.command.join(" ")));
     }
-    let words = std::iter::once(found.id).chain(exec.command.iter().cloned()).collect();
+    let words = std::iter::once(found.id).chain(exec.command.iter().cloned()).collect_vec();
     container::exec::run(
         context,
         engine::ExecArgs {
@@ -161,7 +163,7 @@ fn service_path(text: &str) -> Option<(&str, &str)> {
 /// `hoist compose stats`.
 pub async fn stats(context: &Context, args: &ProjectArgs, stats: &StatsArgs) -> Outcome {
     let known = project::known(context, args)?;
-    let services: Vec<String> = stats.service.iter().cloned().collect();
+    let services: Vec<String> = stats.service.iter().cloned().collect_vec();
     known.check_services(context, &services).await?;
     let which = if stats.all { Which::All } else { Which::Running };
     let found = containers::list(context, &known.name, &services, which).await?;
@@ -176,7 +178,7 @@ pub async fn stats(context: &Context, args: &ProjectArgs, stats: &StatsArgs) -> 
             format: ListFormat { format },
             no_stream: stats.no_stream,
             no_trunc: stats.no_trunc,
-            containers: found.into_iter().map(|container| container.id).collect(),
+            containers: found.into_iter().map(|container| container.id).collect_vec(),
         },
     )
     .await

@@ -6,7 +6,7 @@ use std::{
 };
 
 use hoist_compose::{ConfigFile, Faults, LoadOptions, load, model::Project};
-use hoist_toolbox::{SortedMap, suggest};
+use hoist_toolbox::{Collect, SortedMap, suggest};
 
 use super::{args::ProjectArgs, as_me, containers, remote, up};
 use crate::{Context, failure::Failure, spec::Surroundings};
@@ -28,7 +28,7 @@ fn load_as(context: &Context, args: &ProjectArgs, options: LoadOptions) -> Resul
     let mut project = load_with(context, &options)?;
     project.compatibility = args.compatibility;
     if args.verbose {
-        let files: Vec<String> = project.compose_files.iter().map(|path| path.display().to_string()).collect();
+        let files: Vec<String> = project.compose_files.iter().map(|path| path.display().to_string()).collect_vec();
         context.printer.say(format!(
             "Project {} of {}; daemon {}",
             project.name,
@@ -64,7 +64,7 @@ pub fn load_with(context: &Context, options: &LoadOptions) -> Result<Project, Fa
 
 /// Returns the options from the flags and the process's environment.
 pub fn options(context: &Context, args: &ProjectArgs) -> Result<LoadOptions, Failure> {
-    let files = args.files.iter().map(|path| config_file(context, args, path)).collect::<Result<_, _>>()?;
+    let files = args.files.iter().map(|path| config_file(context, args, path)).try_collect_vec()?;
     // Variables that are not text cannot be named in a file, so interpolation does not need them.
     let env = env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
@@ -168,7 +168,7 @@ fn directory(args: &ProjectArgs) -> PathBuf {
 /// Returns the error for an unknown service, with the closest existing name as a hint.
 pub fn no_such_service(name: &str, project: Option<&Project>) -> Failure {
     let failure = Failure::new(format!("no such service: {name}"));
-    let names: Vec<&str> = project.iter().flat_map(|project| project.services.keys().map(String::as_str)).collect();
+    let names: Vec<&str> = project.iter().flat_map(|project| project.services.keys().map(String::as_str)).collect_vec();
     match suggest::did_you_mean(&suggest::nearest(name, names.iter().copied())) {
         Some(hint) => failure.hint(hint),
         None if names.is_empty() => failure,

@@ -6,7 +6,7 @@
 use std::{path::PathBuf, process::Stdio};
 
 use hoist_compose::model::{Dependents, Project, Provider, Service};
-use hoist_toolbox::{SortedSet, json};
+use hoist_toolbox::{Collect, SortedSet, json};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::{
@@ -238,7 +238,7 @@ fn find(context: &Context, kind: &str) -> Option<PathBuf> {
     let own = context.config_dir.join("cli-plugins");
     let plugins = std::iter::once(own).chain(PLUGINS.map(PathBuf::from)).map(|dir| dir.join(format!("docker-{kind}")));
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let programs = std::env::split_paths(&path).map(|dir| dir.join(kind)).collect::<Vec<_>>();
+    let programs = std::env::split_paths(&path).map(|dir| dir.join(kind)).collect_vec();
     plugins.chain(programs).find(|file| {
         use std::os::unix::fs::PermissionsExt;
         fs_err::metadata(file).is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
@@ -264,7 +264,7 @@ fn options(provider: &Provider, known: Option<&Parameters>) -> Result<Vec<String
         if known.is_some_and(|known| known.parameters.iter().all(|one| one.name != *name)) {
             continue;
         }
-        let values = if let Value::Array(values) = value { values.iter().collect() } else { vec![value] };
+        let values = if let Value::Array(values) = value { values.iter().collect_vec() } else { vec![value] };
         for value in values {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             flags.push(format!("--{name}={text}"));

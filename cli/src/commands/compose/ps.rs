@@ -6,7 +6,7 @@ use hoist_docker::dto::{
     volume::VolumeList,
 };
 use hoist_proto::label::PROJECT;
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use hoist_toolbox::{Order, SortedMap, SortedSet};
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ use crate::{Context, Exit, Outcome, client::path_segment, failure::Failure};
 pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> Outcome {
     let known = project::known(context, args)?;
     known.check_services(context, &ps.services).await?;
-    let mut statuses: Vec<String> = ps.status.iter().map(|status| status_name(*status).to_owned()).collect();
+    let mut statuses: Vec<String> = ps.status.iter().map(|status| status_name(*status).to_owned()).collect_vec();
     for filter in &ps.filters {
         match filter.split_once('=') {
             Some(("status", value)) => statuses.push(value.to_owned()),
@@ -58,7 +58,7 @@ pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> Outcome {
         }
         return Ok(Exit::OK);
     }
-    let rows: Vec<Value> = found.iter().map(|container| row(container, ps.no_trunc)).collect();
+    let rows: Vec<Value> = found.iter().map(|container| row(container, ps.no_trunc)).collect_vec();
     let mut columns = vec![("NAME", "Name"), ("IMAGE", "Image"), ("COMMAND", "Command"), ("SERVICE", "Service")];
     if found.iter().any(|container| container.node.is_some()) {
         columns.push(("NODE", "Node"));
@@ -93,7 +93,7 @@ fn row(container: &Container, whole: bool) -> Value {
                 "Protocol": port.protocol,
             })
         })
-        .collect();
+        .collect_vec();
     let health = ["(healthy)", "(unhealthy)", "(health: starting)"]
         .iter()
         .find(|word| container.status.contains(**word))
@@ -115,7 +115,7 @@ fn row(container: &Container, whole: bool) -> Value {
         "ExitCode": container.exit_code.unwrap_or(0),
         "Publishers": publishers,
         "Ports": ports(&container.ports),
-        "Labels": container.labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","),
+        "Labels": container.labels.iter().map(|(key, value)| format!("{key}={value}")).collect_vec().join(","),
     })
 }
 
@@ -139,7 +139,7 @@ fn ports(ports: &[PortSummary]) -> String {
             Some(outside) => format!("{outside}->{}/{}", port.private, port.protocol),
             None => format!("{}/{}", port.private, port.protocol),
         })
-        .collect();
+        .collect_vec();
     texts.order();
     texts.dedup();
     texts.join(", ")
@@ -230,7 +230,7 @@ pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -
                 "Created": image.created,
             }))
         })
-        .collect();
+        .collect_vec();
     rows::print(
         context,
         &flags.format,
@@ -268,7 +268,7 @@ pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs)
         }
         return Ok(Exit::OK);
     }
-    let volumes = volumes.iter().map(json::to_value).collect::<Result<Vec<Value>, _>>()?;
+    let volumes = volumes.iter().map(json::to_value).try_collect_vec()?;
     rows::print(context, &flags.format, &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")], &volumes)
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hoist_compose::model::{Dependents, Project};
 use hoist_manager::control::{own_paths, read_files};
 use hoist_proto::spec::{Plan, ServiceReady, UpOptions, UpRequest};
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::{Collect, SortedMap, json};
 
 use super::{
     api_socket,
@@ -119,7 +119,7 @@ pub async fn create(context: &Context, args: &ProjectArgs, create: &CreateArgs) 
 
 /// `hoist compose scale`: an `up` of these services that changes only their number of containers.
 pub async fn scale(context: &Context, args: &ProjectArgs, scale: &ScaleArgs) -> Outcome {
-    let services: Vec<String> = scale.scale.iter().map(|(service, _)| service.clone()).collect();
+    let services: Vec<String> = scale.scale.iter().map(|(service, _)| service.clone()).collect_vec();
     let project = project::load_for(context, args, &services)?;
     let options = UpOptions {
         services,
@@ -223,7 +223,7 @@ async fn plan(context: &Context, args: &ProjectArgs, project: &Project, options:
 
 fn make_options(args: &ProjectArgs, make: &MakeArgs, project: &Project) -> Result<UpOptions, Failure> {
     let scale: SortedMap<String, u32> = make.scale.iter().cloned().collect();
-    check_names(project, &scale.keys().cloned().collect::<Vec<_>>())?;
+    check_names(project, &scale.keys().cloned().collect_vec())?;
     Ok(UpOptions {
         force_recreate: make.force_recreate,
         no_recreate: make.no_recreate,
@@ -264,7 +264,7 @@ fn attached_services(project: &Project, up: &UpArgs) -> Vec<String> {
     let mut wanted: Vec<String> = if !up.attach.is_empty() {
         up.attach.clone()
     } else if up.services.is_empty() || up.attach_dependencies {
-        project.services.keys().cloned().collect()
+        project.services.keys().cloned().collect_vec()
     } else {
         up.services.clone()
     };

@@ -14,7 +14,7 @@ use hoist_build::{
 };
 use hoist_compose::model::{Hook, Project, Service, Watch, WatchAction};
 use hoist_proto::spec::UpOptions;
-use hoist_toolbox::{SortedMap, task};
+use hoist_toolbox::{Collect, SortedMap, task};
 
 use super::{
     args::{MakeArgs, ProjectArgs, WatchArgs},
@@ -187,7 +187,7 @@ fn look(root: &Path, filter: &Filter) -> Result<Seen, Failure> {
 fn changes(before: &Seen, now: &Seen) -> (Vec<String>, Vec<String>) {
     let changed = now.iter().filter(|(path, what)| before.get(*path) != Some(what)).map(|(path, _)| path.clone());
     let gone = before.keys().filter(|path| !now.contains_key(*path)).cloned();
-    (changed.collect(), gone.collect())
+    (changed.collect_vec(), gone.collect_vec())
 }
 
 async fn follow(
@@ -329,14 +329,14 @@ async fn exec(context: &Context, to: &Container, hook: &Hook, command: Vec<Strin
         ExecArgs {
             detach: false,
             detach_keys: None,
-            env: hook.environment.iter().map(variable).collect(),
+            env: hook.environment.iter().map(variable).collect_vec(),
             env_files: Vec::new(),
             interactive: false,
             privileged: hook.privileged,
             tty: false,
             user: hook.user.clone(),
             workdir: hook.working_dir.clone(),
-            words: std::iter::once(to.id.clone()).chain(command).collect(),
+            words: std::iter::once(to.id.clone()).chain(command).collect_vec(),
         },
     )
     .await?;

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use fs_err::os::unix::fs::OpenOptionsExt;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use rustix::fs::{CWD, FileType, Mode};
 use tokio::sync::mpsc;
 
@@ -144,7 +144,7 @@ fn append<W: Write>(builder: &mut tar::Builder<W>, from: &Path, to: &Path, ids: 
         }
         builder.append_data(&mut header, &name, io::empty())?;
         if kind.is_dir() {
-            let mut entries = fs_err::read_dir(&path)?.collect::<io::Result<Vec<_>>>()?;
+            let mut entries = fs_err::read_dir(&path)?.try_collect_vec()?;
             entries.order_by_key(|entry| std::cmp::Reverse(entry.file_name()));
             left.extend(entries.into_iter().map(|entry| (entry.path(), name.join(entry.file_name()))));
         }

@@ -1,7 +1,7 @@
 //! Suggests similar names when a container or image does not exist.
 
 use hoist_docker::dto::{container, image};
-use hoist_toolbox::suggest;
+use hoist_toolbox::{Collect, suggest};
 
 use crate::{Context, failure::Failure};
 
@@ -14,7 +14,8 @@ pub async fn containers(cx: &Context, failure: Failure, name: &str) -> Failure {
     else {
         return failure;
     };
-    let names: Vec<&str> = lines.iter().flat_map(|line| &line.names).map(|name| name.trim_start_matches('/')).collect();
+    let names: Vec<&str> =
+        lines.iter().flat_map(|line| &line.names).map(|name| name.trim_start_matches('/')).collect_vec();
     match suggest::did_you_mean(&suggest::nearest(name, names)) {
         Some(hint) => failure.hint(hint),
         None => failure,
@@ -28,7 +29,7 @@ pub async fn images(cx: &Context, failure: Failure, name: &str) -> Failure {
         return failure;
     }
     let Ok(lines) = cx.client.get("/images/json").answer::<Vec<image::Summary>>().await else { return failure };
-    let tags: Vec<String> = lines.into_iter().flat_map(|line| line.repo_tags).collect();
+    let tags: Vec<String> = lines.into_iter().flat_map(|line| line.repo_tags).collect_vec();
     // If the name has no tag, compare it without tags.
     let known: Vec<&str> = tags
         .iter()
@@ -39,7 +40,7 @@ pub async fn images(cx: &Context, failure: Failure, name: &str) -> Failure {
                 tag.rsplit_once(':').map_or(tag.as_str(), |(name, _)| name)
             }
         })
-        .collect();
+        .collect_vec();
     match suggest::did_you_mean(&suggest::nearest(name, known)) {
         Some(hint) => failure.hint(hint),
         None => failure,

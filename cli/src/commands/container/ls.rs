@@ -2,6 +2,7 @@
 
 use hoist_docker::dto::container::Summary;
 use hoist_proto::{label, unit};
+use hoist_toolbox::Collect;
 
 use crate::{
     Context, Exit, Outcome,
@@ -63,7 +64,7 @@ pub async fn run(cx: &Context, args: PsArgs) -> Outcome {
             ));
         }
     }
-    let rows = found.iter().map(|container| row(container, args.no_trunc)).collect();
+    let rows = found.iter().map(|container| row(container, args.no_trunc)).collect_vec();
     let sized = List { columns: &format!("{}\t{{{{.Size}}}}", LIST.columns), ..LIST };
     let list = if args.size { sized } else { LIST };
     list.print(cx.printer, format, args.quiet, args.no_trunc, rows)?;
@@ -77,7 +78,7 @@ fn wants_size(format: &str) -> bool {
 
 /// Returns a container's fields for templates.
 pub fn row(container: &Summary, whole: bool) -> Row {
-    let mut names: Vec<&str> = container.names.iter().map(|name| name.trim_start_matches('/')).collect();
+    let mut names: Vec<&str> = container.names.iter().map(|name| name.trim_start_matches('/')).collect_vec();
     if !whole && let Some(own) = names.iter().copied().find(|name| !name.contains('/')) {
         // The other names are the aliases that linked containers use for it.
         names = vec![own];
@@ -87,8 +88,8 @@ pub fn row(container: &Summary, whole: bool) -> Row {
         .iter()
         .map(|mount| if mount.name.is_empty() { &mount.source } else { &mount.name })
         .map(|name| if whole { name.clone() } else { ellipsis(name, 15) })
-        .collect();
-    let networks: Vec<&str> = container.network_settings.networks.keys().map(String::as_str).collect();
+        .collect_vec();
+    let networks: Vec<&str> = container.network_settings.networks.keys().map(String::as_str).collect_vec();
     let command = if whole { container.command.clone() } else { ellipsis(&container.command, 20) };
     let local = container.mounts.iter().filter(|mount| mount.driver == "local").count();
     Row::new()

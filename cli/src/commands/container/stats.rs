@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hoist_docker::dto::{container::Summary, stats::Stats};
+use hoist_toolbox::Collect;
 
 use crate::{
     Context, Exit, Outcome,
@@ -87,7 +88,7 @@ async fn names(cx: &Context, args: &StatsArgs) -> Result<Vec<String>, Failure> {
         return Ok(args.containers.clone());
     }
     let found: Vec<Summary> = cx.client.get("/containers/json").flag("all", args.all).answer().await?;
-    Ok(found.into_iter().map(|container| container.id).collect())
+    Ok(found.into_iter().map(|container| container.id).collect_vec())
 }
 
 /// Returns a container's usage, based on two samples, which the CPU share requires.

@@ -1,6 +1,7 @@
 //! `hoist device ls`
 
 use hoist_proto::unit;
+use hoist_toolbox::Collect;
 use serde_json::Value;
 
 use super::{list, names, text};
@@ -31,14 +32,14 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     for warning in &listed.warnings {
         cx.printer.warn(warning);
     }
-    let rows = listed.devices.iter().map(row).collect();
+    let rows = listed.devices.iter().map(row).collect_vec();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
 fn row(device: &Value) -> Row {
     let holders: Vec<String> =
-        device["Holders"].as_array().into_iter().flatten().map(|holder| holder_of(device, holder)).collect();
+        device["Holders"].as_array().into_iter().flatten().map(|holder| holder_of(device, holder)).collect_vec();
     let state = match device["SetAside"].as_str() {
         Some(reason) => format!("set aside: {reason}"),
         None if device["Open"] == true => "open".to_owned(),

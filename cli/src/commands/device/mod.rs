@@ -6,7 +6,7 @@ pub mod inspect;
 pub mod ls;
 
 use hoist_docker::dto::device::Devices;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use serde_json::Value;
 
 use crate::{Context, failure::Failure};
@@ -23,7 +23,7 @@ pub fn text<'a>(device: &'a Value, field: &str) -> &'a str {
 /// Returns all names of a device, the shortest first.
 pub fn names(device: &Value) -> Vec<&str> {
     let aliases = device["Aliases"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let mut names: Vec<&str> = std::iter::once(text(device, "Name")).chain(aliases).collect();
+    let mut names: Vec<&str> = std::iter::once(text(device, "Name")).chain(aliases).collect_vec();
     names.order_by_key(|name| name.len());
     names
 }

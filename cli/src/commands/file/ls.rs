@@ -1,6 +1,7 @@
 //! `hoist secret ls` and `hoist config ls`
 
 use hoist_docker::dto::file::File;
+use hoist_toolbox::Collect;
 use jiff::Timestamp;
 
 use super::Kind;
@@ -33,7 +34,7 @@ pub async fn run(cx: &Context, kind: Kind, args: LsArgs) -> Outcome {
     };
     let files: Vec<File> =
         cx.client.get(kind.collection()).query_opt("filters", filters(&args.filters)?).answer().await?;
-    let rows = files.iter().map(row).collect();
+    let rows = files.iter().map(row).collect_vec();
     list.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }

@@ -1,6 +1,7 @@
 //! `hoist gpu ls`
 
 use hoist_proto::unit;
+use hoist_toolbox::Collect;
 use serde_json::Value;
 
 use super::{list, name, text};
@@ -36,7 +37,7 @@ const LIST: List<'_> = List {
 
 /// Lists GPUs.
 pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
-    let rows = list(cx, &args.which).await?.iter().map(row).collect();
+    let rows = list(cx, &args.which).await?.iter().map(row).collect_vec();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
@@ -44,7 +45,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
 /// Returns a device's fields for templates.
 pub(super) fn row(device: &Value) -> Row {
     let holders: Vec<String> =
-        device["Holders"].as_array().into_iter().flatten().map(|one| holder(device, one)).collect();
+        device["Holders"].as_array().into_iter().flatten().map(|one| holder(device, one)).collect_vec();
     let state = match device["SetAside"].as_str() {
         Some(reason) if device["Faulty"] == true => format!("faulty: {reason}"),
         Some(reason) => format!("set aside: {reason}"),
@@ -63,7 +64,7 @@ pub(super) fn row(device: &Value) -> Row {
         (None, None) => String::new(),
     };
     let shown = |field: &str, of: &dyn Fn(f64) -> String| number(field).map(of).unwrap_or_default();
-    let processes = device["Processes"].as_array().into_iter().flatten().map(process).collect::<Vec<_>>();
+    let processes = device["Processes"].as_array().into_iter().flatten().map(process).collect_vec();
     Row::new()
         .set("Node", text(device, "Node"))
         .set("Device", name(device))

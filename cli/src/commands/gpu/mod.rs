@@ -4,6 +4,7 @@ mod ls;
 mod top;
 
 use hoist_docker::dto::device::Devices;
+use hoist_toolbox::Collect;
 use serde_json::{Value, json};
 
 use super::device::{names, split, text};
@@ -60,7 +61,7 @@ async fn list(cx: &Context, which: &Which) -> Result<Vec<Value>, Failure> {
     let is_gpu = |device: &Value| device["Capabilities"].as_array().into_iter().flatten().any(|one| one == "gpu");
     let wanted =
         |device: &Value| (which.all || is_gpu(device)) && node.as_ref().is_none_or(|node| device["NodeID"] == *node);
-    Ok(listed.devices.into_iter().filter(wanted).collect())
+    Ok(listed.devices.into_iter().filter(wanted).collect_vec())
 }
 
 /// Returns a device's full name, such as `nvidia.com/gpu=0`.

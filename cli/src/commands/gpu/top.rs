@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hoist_proto::unit;
+use hoist_toolbox::Collect;
 use serde_json::Value;
 
 use super::{list, ls, name, text};
@@ -45,8 +46,8 @@ pub async fn run(cx: &Context, args: TopArgs) -> Outcome {
     loop {
         let devices = list(cx, &args.which).await?;
         let width = cx.printer.width();
-        let mut page = LIST.render(format, false, width, devices.iter().map(ls::row).collect())?;
-        let processes: Vec<Row> = devices.iter().flat_map(processes).collect();
+        let mut page = LIST.render(format, false, width, devices.iter().map(ls::row).collect_vec())?;
+        let processes: Vec<Row> = devices.iter().flat_map(processes).collect_vec();
         if format.is_none() && !processes.is_empty() {
             page.push('\n');
             page.push_str(&PROCESSES.render(None, false, width, processes)?);

@@ -2,6 +2,7 @@
 
 use hoist_docker::dto::image::Pruned;
 use hoist_proto::unit;
+use hoist_toolbox::Collect;
 
 use super::rm;
 use crate::{
@@ -28,7 +29,7 @@ pub async fn prune(cx: &Context, all: bool, filter: &[String]) -> Result<(String
     let mut filter = filter.to_vec();
     filter.push(format!("dangling={}", !all));
     let pruned: Pruned = cx.client.post("/images/prune").query_opt("filters", filters(&filter)?).answer().await?;
-    let deleted: Vec<String> = pruned.images_deleted.unwrap_or_default().iter().map(rm::line).collect();
+    let deleted: Vec<String> = pruned.images_deleted.unwrap_or_default().iter().map(rm::line).collect_vec();
     let text = if deleted.is_empty() {
         String::new()
     } else {

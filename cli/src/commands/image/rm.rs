@@ -1,6 +1,7 @@
 //! `hoist rmi`
 
 use hoist_docker::dto::image::Removed;
+use hoist_toolbox::Collect;
 
 use super::platform_json;
 use crate::{
@@ -32,7 +33,7 @@ pub async fn run(cx: &Context, args: RmArgs) -> Outcome {
             request = request.query("platforms", platform_json(platform)?);
         }
         match request.answer::<Vec<Removed>>().await.map_err(Failure::from) {
-            Ok(removed) => Ok(removed.iter().map(line).collect::<Vec<_>>().join("\n")),
+            Ok(removed) => Ok(removed.iter().map(line).collect_vec().join("\n")),
             Err(failure) if failure.is_not_found() && args.force => {
                 cx.printer.say(failure.message);
                 Ok(String::new())

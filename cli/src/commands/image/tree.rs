@@ -2,6 +2,7 @@
 
 use hoist_docker::dto::image::{Manifest, Summary};
 use hoist_proto::unit;
+use hoist_toolbox::Collect;
 
 use crate::{
     Context, Exit, Outcome,
@@ -25,13 +26,13 @@ const LIST: List<'_> = List {
 /// Prints the images with their local platforms below; `U` marks those that containers use.
 pub fn print(cx: &Context, images: &[Summary]) -> Outcome {
     cx.printer.say("U = in use by a container");
-    LIST.print(cx.printer, None, false, false, images.iter().flat_map(branch).collect())?;
+    LIST.print(cx.printer, None, false, false, images.iter().flat_map(branch).collect_vec())?;
     Ok(Exit::OK)
 }
 
 fn branch(image: &Summary) -> Vec<Row> {
     let names = image.repo_tags.iter().filter(|tag| *tag != "<none>:<none>");
-    let mut names: Vec<String> = names.cloned().collect();
+    let mut names: Vec<String> = names.cloned().collect_vec();
     if names.is_empty() {
         names.push("<untagged>".into());
     }
@@ -50,7 +51,7 @@ fn branch(image: &Summary) -> Vec<Row> {
         manifests.iter().map(|manifest| manifest.size.content).sum(),
     );
     let used = manifests.iter().any(is_used);
-    let mut rows: Vec<Row> = names.into_iter().map(|name| row(name, &image.id, all, used)).collect();
+    let mut rows: Vec<Row> = names.into_iter().map(|name| row(name, &image.id, all, used)).collect_vec();
     for (at, manifest) in manifests.iter().enumerate() {
         let platform = manifest.image_data.as_ref().map(|data| data.platform.to_string()).unwrap_or_default();
         let branch = if at + 1 == manifests.len() { "└─" } else { "├─" };

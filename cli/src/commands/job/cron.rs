@@ -5,7 +5,7 @@ use hoist_proto::{
     spec::{Cron, CronSpec, JobRequest},
     unit,
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::ls::whole_seconds;
 use crate::{
@@ -84,7 +84,7 @@ async fn change(cx: &Context, names: &[String], verb: &str) -> Outcome {
 async fn ls(cx: &Context, args: CronLsArgs) -> Outcome {
     let crons: SortedMap<String, Cron> = cx.client.get("/hoist/v1/crons").read().await?;
     let now = Timestamp::now();
-    let rows = crons.iter().map(|(name, cron)| row(name, cron, now)).collect();
+    let rows = crons.iter().map(|(name, cron)| row(name, cron, now)).collect_vec();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }

@@ -2,7 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use hoist_toolbox::task::{self, InSet};
+use hoist_toolbox::{
+    Collect,
+    task::{self, InSet},
+};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -98,7 +101,7 @@ async fn talk(client: &Client, mut stream: TcpStream, container: &str, port: u16
 
 /// `hoist job forward`
 pub async fn run(cx: &Context, args: ForwardArgs) -> Outcome {
-    let forwards = args.ports.iter().map(|port| Forward::parse(port)).collect::<Result<Vec<_>, _>>()?;
+    let forwards = args.ports.iter().map(|port| Forward::parse(port)).try_collect_vec()?;
     let tasks = follow::tasks(cx, &args.job).await?;
     let task = tasks.iter().find(|task| task.slot == args.rank + 1);
     let container = task

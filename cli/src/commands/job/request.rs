@@ -10,7 +10,7 @@ use hoist_proto::{
     },
     unit,
 };
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use hoist_toolbox::{Order, SortedMap};
 
 use super::{batch::Batch, depend, sbatch, service, when::moment};
@@ -197,7 +197,7 @@ fn array(text: &str) -> Result<ArrayRequest, Failure> {
             "--array {text:?} has {jobs} jobs, but an array can have at most {MOST_IN_ARRAY}"
         )));
     }
-    let mut indices: Vec<u32> = ranges.into_iter().flatten().collect();
+    let mut indices: Vec<u32> = ranges.into_iter().flatten().collect_vec();
     indices.order();
     indices.dedup();
     Ok(ArrayRequest { indices, at_once })

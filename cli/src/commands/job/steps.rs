@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::sbatch::Sbatch;
 use crate::spec::Surroundings;
@@ -105,7 +105,7 @@ impl Shell<'_> {
     /// Returns the values of an option in a line, as far as they can be known.
     fn values(&mut self, line: &str, option: &str) -> Vec<String> {
         let rests = line.split(" #").next().unwrap_or(line).split(option).skip(1);
-        rests.filter_map(|rest| self.word(rest.strip_prefix(['=', ' '])?.trim_start())).collect()
+        rests.filter_map(|rest| self.word(rest.strip_prefix(['=', ' '])?.trim_start())).collect_vec()
     }
 
     fn variable(&mut self, name: &str) -> Option<String> {

@@ -1,7 +1,7 @@
 //! `hoist usage`
 
 use hoist_proto::spec::{DeviceUse, UsageRow};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::{
     Context, Exit, Outcome,
@@ -98,7 +98,7 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> Outcome {
                 )
                 .set("EnergyKWh", format!("{:.3}", sum.energy()))
         })
-        .collect();
+        .collect_vec();
     list.print(cx.printer, args.format.as_deref(), false, false, rows)?;
     Ok(Exit::OK)
 }

@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use hoist_toolbox::Collect;
+
 use super::{
     failed, machine,
     state::{Place, State},
@@ -58,7 +60,7 @@ fn unmount_under(dirs: &[&PathBuf]) -> io::Result<()> {
         .filter_map(|line| line.split(' ').nth(4))
         .map(|escaped| PathBuf::from(unescape(escaped)))
         .filter(|point| dirs.iter().any(|dir| point.starts_with(dir)))
-        .collect();
+        .collect_vec();
     // Unmount in reverse order, because later mounts can be on top of earlier ones.
     points.reverse();
     let mut first = Ok(());

@@ -11,6 +11,7 @@ mod wires;
 
 use std::path::Path;
 
+use hoist_toolbox::Collect;
 use state::{Place, State};
 
 use crate::{Exit, Outcome, args::lab::LabCommand, contexts::Store as Contexts, failure::Failure, printer::Printer};
@@ -31,7 +32,7 @@ pub fn run(command: LabCommand, data_root: &Path, run_root: &Path, contexts: &Co
                 None => Place::names(data_root),
             };
             let labs = names.iter().map(|name| State::load(Place::of(data_root, run_root, name)?));
-            show::list(&args, &labs.collect::<Result<Vec<_>, _>>()?, printer)?;
+            show::list(&args, &labs.try_collect_vec()?, printer)?;
         }
         C::Exec(args) => return exec::run(&args, &State::load(place(&args.lab)?)?),
         C::Cut(args) => wires::cut(&args, State::load(place(&args.lab)?)?)?,

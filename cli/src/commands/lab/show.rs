@@ -1,5 +1,7 @@
 //! `hoist lab ls`
 
+use hoist_toolbox::Collect;
+
 use super::{machine, state::State};
 use crate::{
     args::lab::LsArgs,
@@ -42,7 +44,7 @@ pub fn list(args: &LsArgs, labs: &[State], printer: Printer) -> Result<(), Failu
                 (false, true) => Some(format!("not heard by {}", other.name)),
                 (false, false) => None,
             })
-            .collect();
+            .collect_vec();
         if !node.slow.is_empty() {
             faults.push(format!("slow ({})", node.slow));
         }

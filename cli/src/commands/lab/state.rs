@@ -6,7 +6,7 @@ use std::{
 };
 
 use hoist_network::lab::Lab;
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use hoist_toolbox::{Order, SortedSet};
 use hoist_toolbox::{Replace, instance::instance};
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ impl Place {
     pub fn names(data_root: &Path) -> Vec<String> {
         let entries = fs_err::read_dir(data_root.join("lab")).into_iter().flatten().flatten();
         let labs = entries.filter(|entry| entry.path().join(FILE).exists());
-        let mut names: Vec<String> = labs.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+        let mut names: Vec<String> = labs.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect_vec();
         names.order();
         if names.is_empty() { vec![USUAL.to_owned()] } else { names }
     }
@@ -170,11 +170,11 @@ impl State {
             .iter()
             .map(|name| {
                 self.record.nodes.iter().find(|node| node.name == *name).ok_or_else(|| {
-                    let all: Vec<&str> = self.record.nodes.iter().map(|node| node.name.as_str()).collect();
+                    let all: Vec<&str> = self.record.nodes.iter().map(|node| node.name.as_str()).collect_vec();
                     Failure::new(format!("there is no machine {name:?} in the lab"))
                         .hint(format!("the machines are {}", all.join(", ")))
                 })
             })
-            .collect()
+            .try_collect_vec()
     }
 }

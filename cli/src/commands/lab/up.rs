@@ -6,7 +6,7 @@ use std::{
 };
 
 use hoist_network::{Subnet, lab::Place as Wire};
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -105,8 +105,7 @@ fn make(
         contexts.put(&meta, None)?;
     }
     std::thread::scope(|scope| {
-        let starts: Vec<_> =
-            record.nodes.iter().map(|node| scope.spawn(|| machine::start(place, &node.name))).collect();
+        let starts = record.nodes.iter().map(|node| scope.spawn(|| machine::start(place, &node.name))).collect_vec();
         starts.into_iter().try_for_each(|start| {
             start.join().unwrap_or_else(|_| Err(Failure::new("a thread that starts a machine panicked")))
         })

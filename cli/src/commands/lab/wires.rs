@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use hoist_network::lab::Shape;
 use hoist_proto::unit;
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 
 use super::{
     failed,
@@ -77,9 +77,9 @@ pub fn slow(args: &SlowArgs, mut state: State) -> Result<(), Failure> {
     }
     let words = [("rate", &args.rate), ("delay", &args.delay), ("jitter", &args.jitter)];
     let mut words: Vec<String> =
-        words.iter().filter_map(|(word, value)| Some(format!("{word} {}", value.as_deref()?))).collect();
+        words.iter().filter_map(|(word, value)| Some(format!("{word} {}", value.as_deref()?))).collect_vec();
     words.extend(args.loss.map(|loss| format!("loss {loss}%")));
-    let names: Vec<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect();
+    let names: Vec<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect_vec();
     for name in names {
         let outcome = state.place.lab().shape(&name, shape);
         if let Some(node) = state.record.nodes.iter_mut().find(|node| node.name == name) {
@@ -98,7 +98,7 @@ pub(super) fn apply(state: &State) -> Result<(), Failure> {
         let mute = |other: &&Node| {
             node.off || other.off || state.record.cuts.contains(&(other.name.clone(), node.name.clone()))
         };
-        let mut sources: Vec<IpAddr> = state.record.nodes.iter().filter(mute).map(|other| other.address).collect();
+        let mut sources: Vec<IpAddr> = state.record.nodes.iter().filter(mute).map(|other| other.address).collect_vec();
         sources.extend(node.off.then_some(state.record.gateway));
         state.place.lab().deafen(&node.name, &sources).map_err(|err| failed(&err))?;
     }

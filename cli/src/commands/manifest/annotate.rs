@@ -1,6 +1,7 @@
 //! `hoist manifest annotate`
 
 use hoist_image::Platform;
+use hoist_toolbox::Collect;
 
 use super::{Store, name};
 use crate::{Context, Exit, Outcome, args::manifest::AnnotateArgs, failure::Failure};
@@ -69,7 +70,7 @@ pub fn run(cx: &Context, args: AnnotateArgs) -> Outcome {
             Some((_, all)) => failure.hint(format!("for {os}, use one of {}", all.join(", "))),
             None => failure.hint(format!(
                 "supported operating systems: {}",
-                KNOWN.iter().map(|(os, _)| *os).collect::<Vec<_>>().join(", ")
+                KNOWN.iter().map(|(os, _)| *os).collect_vec().join(", ")
             )),
         });
     }

@@ -5,8 +5,8 @@ use std::{io::ErrorKind, path::PathBuf};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hoist_image::{AnyManifest, Descriptor, Index, Manifest, Reference, RemoteManifest, media_type};
-use hoist_toolbox::Replace;
 use hoist_toolbox::json;
+use hoist_toolbox::{Collect, Replace};
 use hoist_toolbox::{Order, SortedMap};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -96,7 +96,7 @@ impl Store {
             }
         }
         paths.order();
-        paths.iter().map(|path| read(path)).collect::<Result<_, _>>().map(Some)
+        paths.iter().map(|path| read(path)).try_collect_vec().map(Some)
     }
 
     /// Returns an image of a list.
@@ -140,7 +140,7 @@ pub fn index(images: &[Kept]) -> Index {
     Index {
         schema_version: 2,
         media_type: Some(kind.to_owned()),
-        manifests: images.iter().map(|image| image.descriptor.clone()).collect(),
+        manifests: images.iter().map(|image| image.descriptor.clone()).collect_vec(),
         annotations: SortedMap::new(),
     }
 }

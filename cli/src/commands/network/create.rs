@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use hoist_docker::dto::network::Created;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use serde_json::{Value, json};
 
 use crate::{
@@ -65,7 +65,7 @@ fn pools(args: &CreateArgs) -> Result<Vec<Value>, SpecError> {
                 Subnet::parse(text).ok_or_else(|| SpecError::value("subnet", text, "expected ADDRESS/BITS"))?;
             Ok((subnet, json!({ "Subnet": text })))
         })
-        .collect::<Result<Vec<_>, SpecError>>()?;
+        .try_collect_vec()?;
     for text in &args.ip_ranges {
         let range = Subnet::parse(text).ok_or_else(|| SpecError::value("ip-range", text, "expected ADDRESS/BITS"))?;
         place("ip-range", text, &mut pools, range.address, "IPRange", json!(text))?;
@@ -83,7 +83,7 @@ fn pools(args: &CreateArgs) -> Result<Vec<Value>, SpecError> {
             .ok_or_else(|| SpecError::value("aux-address", &address, "not in any subnet"))?;
         pool["AuxiliaryAddresses"][name] = json!(address);
     }
-    Ok(pools.into_iter().map(|(_, pool)| pool).collect())
+    Ok(pools.into_iter().map(|(_, pool)| pool).collect_vec())
 }
 
 fn place(

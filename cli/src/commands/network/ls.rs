@@ -1,7 +1,7 @@
 //! `hoist network ls`
 
 use hoist_docker::dto::network::Network;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use crate::{
     Context, Exit, Outcome,
@@ -47,7 +47,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
                 .set("Name", line.name)
                 .set("Scope", line.scope)
         })
-        .collect();
+        .collect_vec();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, args.no_trunc, rows)?;
     Ok(Exit::OK)
 }

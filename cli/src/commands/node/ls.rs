@@ -1,6 +1,6 @@
 //! `hoist node ls`
 
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use serde_json::Value;
 
 use crate::{
@@ -32,7 +32,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     let info: Value = cx.client.get("/info").read().await?;
     let swarm = &info["Swarm"];
     nodes.order_by(|a, b| text(&a["Description"]["Hostname"]).cmp(&text(&b["Description"]["Hostname"])));
-    let rows = nodes.iter().map(|node| row(node, swarm)).collect();
+    let rows = nodes.iter().map(|node| row(node, swarm)).collect_vec();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }

@@ -1,6 +1,7 @@
 //! `hoist search`
 
 use hoist_docker::dto::image::SearchResult;
+use hoist_toolbox::Collect;
 
 use crate::{
     Context, Exit, Outcome,
@@ -46,7 +47,7 @@ pub async fn run(cx: &Context, args: SearchArgs) -> Outcome {
                 .set("Name", line.name)
                 .set("StarCount", line.star_count.to_string())
         })
-        .collect();
+        .collect_vec();
     LIST.print(cx.printer, args.format.as_deref(), false, args.no_trunc, rows)?;
     Ok(Exit::OK)
 }

@@ -2,7 +2,7 @@
 
 use hoist_docker::dto::task::Task;
 use hoist_proto::unit;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use serde_json::Value;
 
 use super::{get, only};
@@ -79,7 +79,7 @@ fn text(found: &Value) -> String {
     if !home.is_empty() {
         out.push_str(&format!("{home}\n"));
     }
-    let others: Vec<&Value> = suitable.iter().filter(|node| word(&node["node"]) != here).collect();
+    let others: Vec<&Value> = suitable.iter().filter(|node| word(&node["node"]) != here).collect_vec();
     let count = placement["suitable_count"].as_u64().unwrap_or(0);
     if !others.is_empty() {
         out.push_str(&format!("other suitable nodes ({count} suitable in total, best first):\n"));
@@ -91,7 +91,7 @@ fn text(found: &Value) -> String {
     if !refused.is_empty() {
         out.push_str("unsuitable nodes:\n");
         for refusal in refused {
-            let nodes: Vec<String> = refusal["nodes"].as_array().into_iter().flatten().map(word).collect();
+            let nodes: Vec<String> = refusal["nodes"].as_array().into_iter().flatten().map(word).collect_vec();
             out.push_str(&format!("  {}: {}\n", word(&refusal["reason"]), nodes.join(", ")));
         }
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hoist_docker::dto::service as dto;
+use hoist_toolbox::Collect;
 
 use crate::{Context, client::path_segment, credentials};
 
@@ -37,7 +38,7 @@ pub async fn resolve(cx: &Context, spec: &mut dto::ServiceSpec) {
     spec.task_template.placement.get_or_insert_default().platforms = platforms
         .iter()
         .map(|platform| dto::Platform { architecture: text(&platform["architecture"]), os: text(&platform["os"]) })
-        .collect();
+        .collect_vec();
 }
 
 /// Returns the image's name with its current digest at the registry, or only the name if the digest is unknown.

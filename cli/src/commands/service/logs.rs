@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use hoist_docker::dto::{service as dto, task::Task};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use http_body_util::BodyExt;
 
 use super::{hint, node_names, path};
@@ -123,7 +123,7 @@ impl Names {
                 .iter()
                 .filter(|(key, _)| !key.starts_with("com.docker.swarm."))
                 .map(|(key, value)| format!("{key}={value}"))
-                .collect();
+                .collect_vec();
             if !others.is_empty() {
                 out.push_str(&format!("{} ", others.join(",")));
             }

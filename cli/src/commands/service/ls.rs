@@ -1,7 +1,7 @@
 //! `hoist service ls`
 
 use hoist_docker::dto::service as dto;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use crate::{
     Context, Exit, Outcome,
@@ -35,7 +35,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
 /// Lists the services that match the filters.
 pub async fn show(cx: &Context, filters: Option<String>, format: Option<&str>, quiet: bool) -> Outcome {
     let services = list(cx, filters).await?;
-    let rows = services.iter().map(row).collect();
+    let rows = services.iter().map(row).collect_vec();
     LIST.print(cx.printer, format, quiet, false, rows)?;
     Ok(Exit::OK)
 }
@@ -103,6 +103,6 @@ pub fn ports(ports: &[dto::PortConfig]) -> String {
         .iter()
         .filter(|port| port.publish_mode != "host" && port.published_port != 0)
         .map(|port| format!("*:{}->{}/{}", port.published_port, port.target_port, port.protocol))
-        .collect();
+        .collect_vec();
     shown.join(", ")
 }

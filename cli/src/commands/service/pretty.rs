@@ -7,7 +7,7 @@ use hoist_docker::dto::{
     service::{self as dto, FileTarget},
 };
 use hoist_proto::unit;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use jiff::Timestamp;
 
 use super::ls;
@@ -52,7 +52,7 @@ pub fn pretty(service: &dto::Service) -> String {
     }
     resources(&mut out, spec.task_template.resources.as_ref());
     if !spec.task_template.networks.is_empty() {
-        let names: Vec<&str> = spec.task_template.networks.iter().map(|network| network.target.as_str()).collect();
+        let names: Vec<&str> = spec.task_template.networks.iter().map(|network| network.target.as_str()).collect_vec();
         out.line(format!("Networks: {} ", names.join(" ")));
     }
     let endpoint = spec.endpoint_spec.clone().unwrap_or_default();
@@ -110,7 +110,7 @@ fn placement(out: &mut Text, task: &dto::TaskSpec) {
         .iter()
         .filter_map(|preference| preference.spread.as_ref())
         .map(|spread| format!("spread={}", spread.spread_descriptor))
-        .collect();
+        .collect_vec();
     if !spread.is_empty() {
         out.line(format!(" Preferences:\t[{}]", spread.join(" ")));
     }
@@ -191,8 +191,8 @@ fn container_spec(out: &mut Text, spec: &dto::ContainerSpec) {
             out.line(format!("  Source:\t{source}"));
         }
     };
-    files("Configs", spec.configs.iter().map(|config| (&config.file, &config.config_name)).collect());
-    files("Secrets", spec.secrets.iter().map(|secret| (&secret.file, &secret.secret_name)).collect());
+    files("Configs", spec.configs.iter().map(|config| (&config.file, &config.config_name)).collect_vec());
+    files("Secrets", spec.secrets.iter().map(|secret| (&secret.file, &secret.secret_name)).collect_vec());
 }
 
 fn resources(out: &mut Text, resources: Option<&dto::Resources>) {

@@ -1,7 +1,7 @@
 //! `hoist service ps`
 
 use hoist_docker::dto::{service as dto, task::Task};
-use hoist_toolbox::json;
+use hoist_toolbox::{Collect, json};
 use hoist_toolbox::{Order, SortedMap};
 use jiff::Timestamp;
 use serde_json::json;
@@ -118,5 +118,5 @@ fn error(text: &str, whole: bool) -> String {
 
 fn ports(task: &Task) -> String {
     let one = |port: &dto::PortConfig| format!("*:{}->{}/{}", port.published_port, port.target_port, port.protocol);
-    task.status.port_status.ports.iter().map(one).collect::<Vec<_>>().join(",")
+    task.status.port_status.ports.iter().map(one).collect_vec().join(",")
 }

@@ -1,6 +1,6 @@
 //! `hoist stack ls`
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::NAMESPACE;
 use crate::{
@@ -30,7 +30,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     let row = |(name, services): (String, usize)| {
         Row::new().set("Name", name).set("Services", services.to_string()).set("Orchestrator", "Swarm")
     };
-    let rows = stacks.into_iter().map(row).collect();
+    let rows = stacks.into_iter().map(row).collect_vec();
     LIST.print(cx.printer, args.format.format.as_deref(), false, false, rows)?;
     Ok(Exit::OK)
 }

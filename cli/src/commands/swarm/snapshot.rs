@@ -7,7 +7,7 @@ use std::{
 
 use hoist_docker::dto::{service::Service, swarm::SNAPSHOT_KEY as KEY};
 use hoist_link::UnlockKey;
-use hoist_toolbox::{Replace, SortedMap};
+use hoist_toolbox::{Collect, Replace, SortedMap};
 use serde_json::Value;
 
 use crate::Context;
@@ -40,7 +40,7 @@ pub async fn save(cx: &Context, args: SaveArgs) -> Outcome {
     }
     let images = images(cx).await?;
     let local: Vec<&str> =
-        images.iter().filter(|(_, found)| **found == Found::Built).map(|(name, _)| &**name).collect();
+        images.iter().filter(|(_, found)| **found == Found::Built).map(|(name, _)| &**name).collect_vec();
     if !local.is_empty() {
         cx.printer.warn(format!(
             "the file does not contain images, and these images of services are not in a registry: {0}. Save them too: \
@@ -112,7 +112,7 @@ pub async fn restore(cx: &Context, args: RestoreArgs) -> Outcome {
     ))?;
     let images = images(cx).await?;
     let missing: Vec<&str> =
-        images.iter().filter(|(_, found)| **found == Found::Missing).map(|(name, _)| &**name).collect();
+        images.iter().filter(|(_, found)| **found == Found::Missing).map(|(name, _)| &**name).collect_vec();
     if !missing.is_empty() {
         cx.printer.warn(format!(
             "this machine does not have these images of services: {}. Load those that are not in a registry or on a \

@@ -1,6 +1,6 @@
 //! `hoist events`
 
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 use serde_json::Value;
 
 use crate::{
@@ -65,7 +65,7 @@ fn line(event: &Value) -> String {
         .flatten()
         // A line break in a label must not create a fake event.
         .map(|(key, value)| format!("{}={}", key.replace('\n', "\\n"), text(value).replace('\n', "\\n")))
-        .collect();
+        .collect_vec();
     attributes.order();
     let mut out = format!("{} {} {}", time::precise(nanos), text(&event["Type"]), text(&event["Action"]));
     let id = text(&event["Actor"]["ID"]);

@@ -2,7 +2,7 @@
 
 use hoist_docker::dto::volume::{Volume, VolumeList};
 use hoist_proto::unit;
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use crate::{
     Context, Exit, Outcome,
@@ -37,7 +37,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     }
     let mut volumes = listed.volumes;
     volumes.order_by(|a, b| a.name.cmp(&b.name));
-    let rows = volumes.iter().map(row).collect();
+    let rows = volumes.iter().map(row).collect_vec();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }

@@ -4,7 +4,7 @@ use hoist_docker::dto::service::{
     DiscreteResource, FileTarget, GenericResource, NetworkTarget, PortConfig, Preference, Spread,
 };
 use hoist_proto::unit;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use crate::spec::SpecError;
 
@@ -93,7 +93,7 @@ pub fn ports(flag: &'static str, text: &str) -> Result<Vec<PortConfig>, SpecErro
             published_port: published.next().unwrap_or(0),
             publish_mode: "ingress".to_owned(),
         })
-        .collect())
+        .collect_vec())
 }
 
 /// Parses `NAME` or `name=…,alias=…,driver-opt=…`.

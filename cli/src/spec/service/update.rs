@@ -1,6 +1,7 @@
 //! Applies the flags of `service update` to an existing definition.
 
 use hoist_docker::dto::service::{self as dto, ContainerSpec, ServiceSpec};
+use hoist_toolbox::Collect;
 
 use super::{super::resources::ulimit, Files, files::is_called, parse, shared, words};
 use crate::args::service::UpdateArgs;
@@ -46,7 +47,7 @@ pub fn update(
 }
 
 fn parsed<T>(texts: &[String], parse: impl Fn(&String) -> Result<T, SpecError>) -> Result<Vec<T>, SpecError> {
-    texts.iter().map(parse).collect()
+    texts.iter().map(parse).try_collect_vec()
 }
 
 /// Removes the elements that a flag names, then adds new ones.

@@ -1,5 +1,7 @@
 //! The short forms of a service's parts and of resources.
 
+use hoist_toolbox::Collect;
+
 use super::lists::{list, names};
 use super::{Context, entry, mapping, set_default, string, waits};
 use crate::load::node::{Entries, Node, Value};
@@ -14,7 +16,7 @@ pub(super) fn command(node: &mut Node, context: &mut Context<'_>) -> Result<(), 
         return Ok(());
     }
     let words = words::split(text)?;
-    node.value = Value::Seq(words.into_iter().map(|word| node.string(word)).collect());
+    node.value = Value::Seq(words.into_iter().map(|word| node.string(word)).collect_vec());
     Ok(())
 }
 

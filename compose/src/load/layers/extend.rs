@@ -7,6 +7,8 @@ use std::{
     rc::Rc,
 };
 
+use hoist_toolbox::Collect;
+
 use super::{Layers, Surroundings};
 use crate::{
     diagnostic::{circle, nearest},
@@ -67,8 +69,11 @@ impl Layers<'_> {
         else {
             return;
         };
-        let extending: Vec<String> =
-            services.iter().filter(|(_, node)| node.get("extends").is_some()).map(|(name, _)| name.clone()).collect();
+        let extending: Vec<String> = services
+            .iter()
+            .filter(|(_, node)| node.get("extends").is_some())
+            .map(|(name, _)| name.clone())
+            .collect_vec();
         if extending.is_empty() {
             return;
         }
@@ -166,7 +171,7 @@ impl Layers<'_> {
             Some(file) => format!("{} ({})", link.name, self.report.display_name(file).display()),
             None => link.name.clone(),
         };
-        let names: Vec<String> = chain.iter().map(|(link, _, _)| called(link)).chain([called(again)]).collect();
+        let names: Vec<String> = chain.iter().map(|(link, _, _)| called(link)).chain([called(again)]).collect_vec();
         if let Some((_, _, mark)) = chain.iter().find(|(link, _, _)| link == again) {
             let message = format!("service \"{}\": extends forms a cycle: {}", again.name, circle(&names));
             self.report.error(*mark, message);

@@ -6,6 +6,7 @@ mod extend;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use hoist_toolbox::Collect;
 use indexmap::IndexMap;
 
 use super::discover::{Found, is_remote, read_env, remote};
@@ -71,7 +72,7 @@ impl<'a> Layers<'a> {
 
     /// Parses the files of the project; those with errors are left out.
     pub fn parse_all(&mut self, files: &[ConfigFile]) -> Vec<Document> {
-        let documents: Vec<Document> = files.iter().filter_map(|file| self.parse(file, None)).collect();
+        let documents: Vec<Document> = files.iter().filter_map(|file| self.parse(file, None)).collect_vec();
         // An override file in which everything is commented out changes nothing, but a project needs some content.
         if let Some(first) = documents.first()
             && documents.len() == files.len()
@@ -127,7 +128,7 @@ impl<'a> Layers<'a> {
             base,
             environment: Rc::new(found.environment.clone()),
         };
-        self.including = found.files.iter().filter_map(ConfigFile::path).map(Path::to_owned).collect();
+        self.including = found.files.iter().filter_map(ConfigFile::path).map(Path::to_owned).collect_vec();
         self.load(documents, &surroundings)
     }
 
@@ -200,7 +201,7 @@ impl<'a> Layers<'a> {
     fn included(&mut self, entry: &Node, surroundings: &Surroundings) -> Option<Node> {
         let texts = |key: &str| -> Vec<(PathBuf, Mark)> {
             let items = entry.get(key).and_then(Node::as_seq).unwrap_or_default();
-            items.iter().filter_map(|item| Some((PathBuf::from(item.as_str()?), item.mark))).collect()
+            items.iter().filter_map(|item| Some((PathBuf::from(item.as_str()?), item.mark))).collect_vec()
         };
         let mut local = true;
         for (path, mark) in texts("path").iter().filter(|(path, _)| is_remote(&path.to_string_lossy())) {
@@ -212,7 +213,7 @@ impl<'a> Layers<'a> {
         }
         let resolve = |path: &Path| clean(&surroundings.directory.join(path));
         let paths: Vec<(PathBuf, Mark)> =
-            texts("path").into_iter().map(|(path, mark)| (resolve(&path), mark)).collect();
+            texts("path").into_iter().map(|(path, mark)| (resolve(&path), mark)).collect_vec();
         let Some((first, _)) = paths.first() else {
             self.report.error(entry.mark, "include: the key \"path\" is missing");
             return None;
@@ -225,7 +226,7 @@ impl<'a> Layers<'a> {
             if self.including.contains(path) {
                 let files = self.including.iter().chain([path]);
                 let names: Vec<String> =
-                    files.map(|file| self.report.display_name(file).display().to_string()).collect();
+                    files.map(|file| self.report.display_name(file).display().to_string()).collect_vec();
                 self.report.error(*mark, format!("include forms a cycle: {}", circle(&names)));
                 return None;
             }
@@ -239,8 +240,10 @@ impl<'a> Layers<'a> {
         let outside = self.including.len();
         self.depth += 1;
         self.including.extend(paths.iter().map(|(path, _)| path.clone()));
-        let documents: Vec<Document> =
-            paths.iter().filter_map(|(path, mark)| self.parse(&ConfigFile::Path(path.clone()), Some(*mark))).collect();
+        let documents: Vec<Document> = paths
+            .iter()
+            .filter_map(|(path, mark)| self.parse(&ConfigFile::Path(path.clone()), Some(*mark)))
+            .collect_vec();
         let mut tree = self.load(documents, &inner);
         strip_resets(&mut tree);
         self.including.truncate(outside);

@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 /// The maximum number of bytes that may be parsed again because of such lines.
 const MAX_PARSED_AGAIN: usize = 256 << 20;
@@ -39,7 +39,7 @@ impl<'a> Layout<'a> {
     /// again. `open` contains the positions at which the currently open lists and mappings begin, and `last` the end of
     /// the last event, both in characters. Returns false if no bracket is the cause.
     pub(super) fn indent(&mut self, open: impl Iterator<Item = usize>, last: usize) -> bool {
-        let mut starts: Vec<(usize, bool)> = open.map(|start| (start, false)).collect();
+        let mut starts: Vec<(usize, bool)> = open.map(|start| (start, false)).collect_vec();
         // The parser does not report a bracket that may turn out to be a key before it is closed.
         starts.push((last, true));
         let Some(start) = self.brackets(&starts).into_iter().next() else { return false };

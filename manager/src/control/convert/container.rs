@@ -2,7 +2,7 @@
 
 use hoist_compose::model::{self, Project, Service};
 use hoist_proto::spec::{ContainerSpec, Healthcheck, Hook, Logging, PullPolicy, RestartPolicy, Ulimit};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::{Inputs, Problems, mounts, network, resources, security};
 
@@ -52,7 +52,7 @@ pub(super) fn container(
         dns: service.dns.clone(),
         dns_search: service.dns_search.clone(),
         dns_options: service.dns_opt.clone(),
-        extra_hosts: service.extra_hosts.pairs().map(|(host, ip)| (host.to_owned(), ip.to_owned())).collect(),
+        extra_hosts: service.extra_hosts.pairs().map(|(host, ip)| (host.to_owned(), ip.to_owned())).collect_vec(),
         links: network::links(project, service),
         resources: resources::resources(service),
         security: security::security(service, inputs, problems),
@@ -62,7 +62,7 @@ pub(super) fn container(
             .ulimits
             .iter()
             .map(|(name, limit)| Ulimit { name: name.clone(), soft: limit.soft, hard: limit.hard })
-            .collect(),
+            .collect_vec(),
         shm_size: service.shm_size.and_then(|size| u64::try_from(size.0).ok()),
         storage_options: pairs(&service.storage_opt),
         oom_kill_disable: service.oom_kill_disable,
@@ -72,8 +72,8 @@ pub(super) fn container(
             options: pairs(&logging.options),
         }),
         runtime: service.runtime.clone(),
-        post_start: service.post_start.iter().map(hook).collect(),
-        pre_stop: service.pre_stop.iter().map(hook).collect(),
+        post_start: service.post_start.iter().map(hook).collect_vec(),
+        pre_stop: service.pre_stop.iter().map(hook).collect_vec(),
     }
 }
 
@@ -89,7 +89,7 @@ fn environment(variables: &model::Map<Option<String>>) -> Vec<String> {
             Some(value) => format!("{key}={value}"),
             None => key.clone(),
         })
-        .collect()
+        .collect_vec()
 }
 
 fn pull(service: &Service) -> PullPolicy {

@@ -6,7 +6,7 @@ use hoist_proto::spec::{
     ServiceRestart, UpdateConfig, UpdateOrder, VolumePolicy,
 };
 use hoist_scheduler::Constraint;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::Problems;
 
@@ -85,7 +85,7 @@ pub(super) fn placement(service: &Service, problems: &mut Problems) -> Placement
     }
     Placement {
         constraints: placement.constraints.clone(),
-        spread: placement.preferences.iter().filter_map(|preference| preference.spread.clone()).collect(),
+        spread: placement.preferences.iter().filter_map(|preference| preference.spread.clone()).collect_vec(),
         max_replicas_per_node: (placement.max_replicas_per_node > 0)
             .then(|| u32::try_from(placement.max_replicas_per_node).unwrap_or(u32::MAX)),
         platforms: Vec::new(),

@@ -18,7 +18,7 @@ use hoist_proto::{
     label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE},
     spec::{ComposeOrigin, Dependency, DependencyCondition, NetworkSpec, ServiceSpec, TaskSpec, VolumeSpec},
 };
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::{Collect, Order, SortedMap};
 
 use crate::hash::digest;
 
@@ -104,7 +104,7 @@ pub(crate) fn convert(project: &Project, chosen: &[String], inputs: &Inputs) -> 
     };
     unsupported::check(project, inputs, &mut problems);
     let mut desired = Desired { project: project.name.clone(), ..Desired::default() };
-    desired.known = project.services.keys().chain(project.disabled_services.keys()).cloned().collect();
+    desired.known = project.services.keys().chain(project.disabled_services.keys()).cloned().collect_vec();
     for name in order.names() {
         let Some(service) = project.services.get(name) else { continue };
         let chosen = chosen.is_empty() || chosen.iter().any(|one| one == name);
@@ -140,7 +140,7 @@ fn one_service(
     let config_hash = project.config_hash(service);
     let depends_on = dependencies(project, service);
     let labels = &mut container.labels;
-    let config_files: Vec<String> = project.compose_files.iter().map(|path| path.display().to_string()).collect();
+    let config_files: Vec<String> = project.compose_files.iter().map(|path| path.display().to_string()).collect_vec();
     let working_dir = project.working_dir.display().to_string();
     labels.insert(PROJECT.into(), project.name.clone());
     labels.insert(SERVICE.into(), service.name.clone());
@@ -191,7 +191,7 @@ pub(crate) fn needed_files(project: &Project) -> Vec<String> {
     let secrets = project.secrets.values().filter(|secret| !secret.external).filter_map(|secret| secret.file.clone());
     let configs = project.configs.values().filter(|config| !config.external).filter_map(|config| config.file.clone());
     let profiles = project.services.values().filter_map(|service| security::seccomp_file(service).map(str::to_owned));
-    let mut files: Vec<String> = secrets.chain(configs).chain(profiles).collect();
+    let mut files: Vec<String> = secrets.chain(configs).chain(profiles).collect_vec();
     files.order();
     files.dedup();
     files
@@ -220,7 +220,7 @@ fn dependencies(project: &Project, service: &Service) -> Vec<Dependency> {
             restart: dependency.restart,
             own: pre_start::is_step_of(project, name, service),
         })
-        .collect()
+        .collect_vec()
 }
 
 /// Formats dependencies for other tools: `db:service_healthy:false,…`.
@@ -234,7 +234,7 @@ fn depends_on_label(service: &Service) -> String {
         };
         format!("{name}:{condition}:{}", dependency.restart)
     };
-    service.depends_on.iter().map(one).collect::<Vec<_>>().join(",")
+    service.depends_on.iter().map(one).collect_vec().join(",")
 }
 
 fn bound_to(service: &Service) -> Vec<String> {
@@ -245,7 +245,7 @@ fn bound_to(service: &Service) -> Vec<String> {
         .iter()
         .filter(|from| !from.starts_with("container:"))
         .map(|from| from.split(':').next().unwrap_or(from).to_owned());
-    let mut names: Vec<String> = shared.chain(mounts).collect();
+    let mut names: Vec<String> = shared.chain(mounts).collect_vec();
     names.order();
     names.dedup();
     names

@@ -5,7 +5,7 @@ use hoist_proto::{
     label,
     spec::{ContainerSpec, FileContent, NetworkSpec, RestartPolicy, VolumeSpec},
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::{Inputs, convert, needed_files};
 
@@ -35,7 +35,7 @@ pub fn one_off(
     let project = project.clone().with_services(&names, Dependents::Alone).map_err(|error| vec![error.to_string()])?;
     let files = needed_files(&project).into_iter().map(|path| (path.clone(), read(&path))).collect::<SortedMap<_, _>>();
     // Assume that all built images exist; the engine reports those that do not.
-    let built = project.services.values().map(|service| project.image_of(service)).collect();
+    let built = project.services.values().map(|service| project.image_of(service)).collect_vec();
     let desired = convert(&project, &names, &Inputs { files, built })?;
     let bytes: SortedMap<&str, (&[u8], bool)> =
         desired.files.iter().map(|file| (file.reference.as_str(), (file.data.as_slice(), file.external))).collect();
@@ -70,8 +70,8 @@ pub fn one_off(
             .into_iter()
             .filter(|network| !network.external)
             .map(|network| network.spec)
-            .collect(),
-        volumes: desired.volumes.into_iter().filter(|volume| !volume.external).map(|volume| volume.spec).collect(),
+            .collect_vec(),
+        volumes: desired.volumes.into_iter().filter(|volume| !volume.external).map(|volume| volume.spec).collect_vec(),
     })
 }
 

@@ -6,7 +6,7 @@ use hoist_compose::model::{
     Dependency, DependencyCondition, Deploy, Extensions, Healthcheck, PreStart, Project, RestartPolicy, Service,
 };
 use hoist_proto::label::PRE_START_OF;
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 /// Label on a step's containers: the hash of the prepared service's definition, so that the steps run again when it
 /// changes.
@@ -31,7 +31,7 @@ pub(crate) fn expand(project: &mut Project) -> Result<SortedMap<String, Vec<Stri
     let mut steps_of = SortedMap::new();
     let mut problems = Vec::new();
     let with_steps: Vec<Service> =
-        project.services.values().filter(|service| !service.pre_start.is_empty()).cloned().collect();
+        project.services.values().filter(|service| !service.pre_start.is_empty()).cloned().collect_vec();
     for service in with_steps {
         let definition = project.config_hash(&service);
         let image = project.image_of(&service);

@@ -1,7 +1,7 @@
 //! The cluster's nodes as shown to users of the job queue.
 
 use hoist_proto::spec::{Availability, JobState, NodeState, QueueNode};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use super::Control;
 use crate::jobs::View;
@@ -24,14 +24,14 @@ impl Control {
                     drained: is_there && !takes,
                     nano_cpus: description.nano_cpus,
                     memory: description.memory,
-                    partitions: members.map(|(partition, _)| partition.name.clone()).collect(),
+                    partitions: members.map(|(partition, _)| partition.name.clone()).collect_vec(),
                     features: node
                         .spec
                         .labels
                         .iter()
                         .filter(|(_, value)| *value == "true")
                         .map(|(name, _)| name.clone())
-                        .collect(),
+                        .collect_vec(),
                     ..QueueNode::default()
                 };
                 for kind in &description.devices {

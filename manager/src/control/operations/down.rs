@@ -7,7 +7,7 @@ use hoist_proto::{
     spec::{ClusterNetwork, ClusterVolume, DownOptions, ImageRemoval, Lifecycle, NodeState, ProjectEvent, Service},
 };
 use hoist_store::{Index, Tx};
-use hoist_toolbox::{Order, SortedSet};
+use hoist_toolbox::{Collect, Order, SortedSet};
 use tokio::sync::mpsc;
 
 use super::lifecycle::chosen;
@@ -89,8 +89,8 @@ impl Control {
 /// Marks what is to be removed, in one transaction.
 fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, ControlError> {
     let mut going = Going::default();
-    let networks: Vec<_> = tx.networks().by(Index::Project, project).cloned().collect();
-    let volumes: Vec<_> = tx.volumes().by(Index::Project, project).cloned().collect();
+    let networks = tx.networks().by(Index::Project, project).cloned().collect_vec();
+    let volumes = tx.volumes().by(Index::Project, project).cloned().collect_vec();
     let services = match chosen(tx, project, &options.services) {
         // Volumes left by an earlier `down` are still a project.
         Err(ControlError::NoSuchProject(_)) if !networks.is_empty() || (options.volumes && !volumes.is_empty()) => {
@@ -107,12 +107,12 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, 
     let (staying, leaving): (Vec<_>, Vec<_>) =
         services.into_iter().partition(|service| is_orphan(service) && !options.remove_orphans);
     // Finish an earlier `down` that was interrupted.
-    let unfinished: Vec<_> = tx
+    let unfinished = tx
         .services()
         .by(Index::Project, project)
         .filter(|service| service.spec.lifecycle == Lifecycle::Removed)
         .map(|service| service.id.clone())
-        .collect();
+        .collect_vec();
     going.services.extend(unfinished);
     for service in &leaving {
         going.services.insert(service.id.clone());

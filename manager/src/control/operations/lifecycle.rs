@@ -10,7 +10,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Index, Tables, Tx};
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 use tokio::sync::mpsc;
 
 use crate::control::{
@@ -22,7 +22,7 @@ use crate::control::{
 
 /// Returns the project's services of these names, with the steps that prepare them; all services when no name is given.
 pub(super) fn chosen(tables: &Tables, project: &str, names: &[String]) -> Result<Vec<Arc<Service>>, ControlError> {
-    let all: Vec<Arc<Service>> = tables.services().by(Index::Project, project).cloned().collect();
+    let all: Vec<Arc<Service>> = tables.services().by(Index::Project, project).cloned().collect_vec();
     if all.is_empty() {
         return Err(ControlError::NoSuchProject(project.to_owned()));
     }
@@ -36,7 +36,7 @@ pub(super) fn chosen(tables: &Tables, project: &str, names: &[String]) -> Result
         .filter(|service| {
             names.is_empty() || key(service).iter().chain(pre_start::owner(service)).any(|name| names.contains(name))
         })
-        .collect())
+        .collect_vec())
 }
 
 /// Whether this is a `pre_start` step that has succeeded. It does not run again when its service is stopped and
@@ -121,7 +121,7 @@ impl Control {
                 Ok::<_, ControlError>(services)
             })
             .await?;
-        let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
+        let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect_vec();
         watcher.know(ids.clone());
         self.watch_up(&mut watcher, &ids, options.wait, options.wait_timeout).await?;
         self.tell_ready(&ids, events).await;
@@ -135,7 +135,7 @@ impl Control {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), Failure> {
         let mut watcher = self.watcher(events);
-        let names: Vec<String> = options.scale.keys().cloned().collect();
+        let names: Vec<String> = options.scale.keys().cloned().collect_vec();
         let services = self
             .inner
             .store
@@ -168,7 +168,7 @@ impl Control {
                 Ok::<_, ControlError>(services)
             })
             .await?;
-        let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
+        let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect_vec();
         watcher.know(ids.clone());
         self.watch_up(&mut watcher, &ids, false, None).await?;
         self.tell_ready(&ids, events).await;
@@ -225,11 +225,11 @@ fn add_dependencies(tables: &Tables, services: &mut Vec<Arc<Service>>) {
 }
 
 fn start(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
-    let over: Vec<_> = tx
+    let over = tx
         .tasks_of(&service.id)
         .filter(|task| task.desired <= TaskState::Running && task.status.state.is_final())
         .map(|task| task.id.clone())
-        .collect();
+        .collect_vec();
     for task in over {
         tx.modify::<Task>(&task, |task| task.desired = TaskState::Shutdown)?;
     }

@@ -7,7 +7,7 @@ use hoist_compose::model::{Dependents, MountKind, Project};
 use hoist_proto::spec::{
     GivenFile, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, UpOptions, UpRequest,
 };
-use hoist_toolbox::{SortedMap, SortedSet, json};
+use hoist_toolbox::{Collect, SortedMap, SortedSet, json};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::control::{
@@ -51,7 +51,7 @@ impl Control {
         let steps = pre_start::expand(&mut project).map_err(ControlError::Invalid)?;
         let steps_of = |name: &String| steps.get(name).into_iter().flatten().cloned();
         let chosen: Vec<String> =
-            options.services.iter().flat_map(|name| std::iter::once(name.clone()).chain(steps_of(name))).collect();
+            options.services.iter().flat_map(|name| std::iter::once(name.clone()).chain(steps_of(name))).collect_vec();
         let mut inputs = Inputs { built: options.to_be_built.clone(), ..Inputs::default() };
         let mut given = request.files;
         for path in needed_files(&project) {
@@ -189,7 +189,7 @@ pub fn own_paths(project: &Project) -> Vec<String> {
     let is_shared = rustix::fs::statfs(directory).is_ok_and(|found| SHARED.contains(&found.f_type));
     let mounts = project.services.values().flat_map(|service| &service.volumes);
     let binds = mounts.filter(|mount| mount.kind == MountKind::Bind).filter_map(|mount| mount.source.clone());
-    binds.filter(|source| !is_shared && Path::new(source).starts_with(directory)).collect()
+    binds.filter(|source| !is_shared && Path::new(source).starts_with(directory)).collect_vec()
 }
 
 async fn read(path: &str) -> Result<Vec<u8>, String> {

@@ -6,7 +6,7 @@ use hoist_proto::{
     label::PROJECT,
     spec::{Config, FileContent, Meta, PlanAction, ResourceKind, Secret},
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use super::Planner;
 use crate::{control::ControlError, hash::digest};
@@ -100,8 +100,8 @@ pub(super) fn unused(planner: &mut Planner<'_>) {
     let ours = |labels: &SortedMap<String, String>| labels.get(PROJECT) == Some(project);
     let secrets =
         tables.secrets().iter().filter(|secret| ours(&secret.labels) && !used.contains(&secret.id.to_string()));
-    planner.planned.writes.unused_secrets = secrets.map(|secret| secret.id.clone()).collect();
+    planner.planned.writes.unused_secrets = secrets.map(|secret| secret.id.clone()).collect_vec();
     let configs =
         tables.configs().iter().filter(|config| ours(&config.labels) && !used.contains(&config.id.to_string()));
-    planner.planned.writes.unused_configs = configs.map(|config| config.id.clone()).collect();
+    planner.planned.writes.unused_configs = configs.map(|config| config.id.clone()).collect_vec();
 }

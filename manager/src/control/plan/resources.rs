@@ -5,7 +5,7 @@ use hoist_proto::{
     label::CONFIG_HASH,
     spec::{ClusterNetwork, ClusterVolume, Meta, NetworkSpec, OVERLAY, PlanAction, ResourceKind},
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 
 use hoist_store::Tables;
 
@@ -166,7 +166,7 @@ pub(super) fn volumes(planner: &mut Planner<'_>) -> Result<SortedMap<String, Vol
                     noted: false,
                     removing: false,
                     // A volume that was created by hand is probably on the node that received this request.
-                    nodes: planner.known.asked.iter().filter(|_| is_here).cloned().collect(),
+                    nodes: planner.known.asked.iter().filter(|_| is_here).cloned().collect_vec(),
                 };
                 let id = volume.id.clone();
                 if !wanted.external {

@@ -7,7 +7,7 @@ use hoist_proto::{
         ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
     },
 };
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use super::{Planner, containers::Containers};
 use crate::{
@@ -29,11 +29,11 @@ pub(super) fn plan(
         let mut spec = wanted.spec.clone();
         scale(planner, wanted, &mut spec).map(|()| spec)
     };
-    let specs = desired.services.iter().map(scaled).collect::<Result<Vec<_>, _>>()?;
+    let specs = desired.services.iter().map(scaled).try_collect_vec()?;
     limits::check_tasks(planner.tables, specs.iter())?;
     for (wanted, mut spec) in desired.services.iter().zip(specs) {
-        spec.task.networks = wanted.networks.iter().filter_map(|key| networks.get(key).cloned()).collect();
-        spec.task.volumes = wanted.volumes.iter().filter_map(|key| volumes.get(key).cloned()).collect();
+        spec.task.networks = wanted.networks.iter().filter_map(|key| networks.get(key).cloned()).collect_vec();
+        spec.task.volumes = wanted.volumes.iter().filter_map(|key| volumes.get(key).cloned()).collect_vec();
         bind(planner, wanted, &mut spec, files, &hashes);
         let steps = planner.planned.plan.steps.len();
         let service = one(planner, wanted, spec);
@@ -292,7 +292,7 @@ fn containers(
     steps.add(next, count, PlanAction::Create, &missing);
     planner.planned.plan.steps.extend(steps.finish());
     let surplus: Vec<String> =
-        tasks.iter().filter(|(slot, _)| **slot > count).map(|(_, task)| task.name.clone()).collect();
+        tasks.iter().filter(|(slot, _)| **slot > count).map(|(_, task)| task.name.clone()).collect_vec();
     for name in surplus {
         let cause = format!("scaled to {count}");
         planner.step(PlanAction::Remove, ResourceKind::Container, &name, Some(&wanted.key), &cause);

@@ -11,7 +11,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::Tables;
-use hoist_toolbox::SortedSet;
+use hoist_toolbox::{Collect, SortedSet};
 
 use crate::tasks::{self, Condition, Verdict, dependency_state, verdict};
 
@@ -64,7 +64,7 @@ fn service_up(tables: &Tables, service: &Service, must_be_healthy: bool, healthy
         .tasks_of(&service.id)
         .filter(|task| task.desired <= TaskState::Running && task.spec_hash == service.spec_hash)
         .map(|task| &**task)
-        .collect();
+        .collect_vec();
     // Unless all tasks have the current definition, some are still being replaced.
     let leaving = tables.tasks_of(&service.id).any(|task| {
         task.desired <= TaskState::Running && task.spec_hash != service.spec_hash

@@ -1,5 +1,7 @@
 //! Checks that examine one instruction after the other.
 
+use hoist_toolbox::Collect;
+
 use super::{super::*, CheckContext, Findings};
 
 pub(super) fn check(file: &Dockerfile, context: &CheckContext<'_>, plan: &Plan, findings: &mut Findings) {
@@ -19,7 +21,7 @@ pub(super) fn check(file: &Dockerfile, context: &CheckContext<'_>, plan: &Plan, 
     for stage in &plan.stages {
         let body = file.instructions.get(stage.body.clone()).unwrap_or_default();
         for name in ["CMD", "HEALTHCHECK", "ENTRYPOINT"] {
-            let same: Vec<&Instruction> = body.iter().filter(|instruction| instruction.name() == name).collect();
+            let same: Vec<&Instruction> = body.iter().filter(|instruction| instruction.name() == name).collect_vec();
             for early in same.iter().rev().skip(1) {
                 findings.add(
                     "MultipleInstructionsDisallowed",
@@ -37,7 +39,7 @@ pub(super) fn check(file: &Dockerfile, context: &CheckContext<'_>, plan: &Plan, 
 fn casing(file: &Dockerfile, findings: &mut Findings) {
     let is_upper = |word: &Word| !word.text.contains(|c: char| c.is_ascii_lowercase());
     let is_lower = |word: &Word| !word.text.contains(|c: char| c.is_ascii_uppercase());
-    let keywords: Vec<&Word> = file.instructions.iter().map(|instruction| &instruction.keyword).collect();
+    let keywords: Vec<&Word> = file.instructions.iter().map(|instruction| &instruction.keyword).collect_vec();
     let upper = keywords.iter().filter(|word| is_upper(word)).count();
     let lower = keywords.iter().filter(|word| is_lower(word)).count();
     for word in keywords {
@@ -129,7 +131,7 @@ fn ignored(transfer: &Transfer, context: &CheckContext<'_>, findings: &mut Findi
         if remote || word.text.contains(['$', '*', '?', '[']) {
             continue;
         }
-        let parts: Vec<&str> = word.text.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
+        let parts: Vec<&str> = word.text.split('/').filter(|part| !part.is_empty() && *part != ".").collect_vec();
         if !parts.is_empty() && ignore.is_ignored(&parts.join("/")) {
             let message = format!("Attempting to Copy file \"{}\" that is excluded by .dockerignore", word.text);
             findings.add("CopyIgnoredFile", word.span, message);

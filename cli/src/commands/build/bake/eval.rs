@@ -10,7 +10,7 @@ use hcl::{
     },
     template::{Directive, Element, Strip},
 };
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{Collect, SortedMap};
 use indexmap::IndexMap;
 use serde_json::{Map, Value};
 
@@ -92,7 +92,7 @@ impl Scope {
             Expression::Number(number) => functions::number(number.as_f64().unwrap_or_default()),
             Expression::String(text) => Value::String(text.clone()),
             Expression::Array(items) => {
-                Value::Array(items.iter().map(|item| self.value(item, locals)).collect::<Answer<_>>()?)
+                Value::Array(items.iter().map(|item| self.value(item, locals)).try_collect_vec()?)
             }
             Expression::Object(object) => {
                 let mut map = Map::new();
@@ -198,7 +198,7 @@ impl Scope {
                     one => vec![one],
                 };
                 let each = all.into_iter().map(|item| self.follow(item, rest, locals));
-                Ok(Value::Array(each.collect::<Answer<_>>()?))
+                Ok(Value::Array(each.try_collect_vec()?))
             }
             TraversalOperator::GetAttr(name) => self.follow(index(&value, &Value::from(name.as_str()))?, rest, locals),
             TraversalOperator::Index(key) => {
@@ -229,8 +229,7 @@ impl Scope {
             let works = call.args.first().is_some_and(|argument| self.value(argument, locals).is_ok());
             return Ok(Value::Bool(works));
         }
-        let mut arguments =
-            call.args.iter().map(|argument| self.value(argument, locals)).collect::<Answer<Vec<_>>>()?;
+        let mut arguments = call.args.iter().map(|argument| self.value(argument, locals)).try_collect_vec()?;
         if call.expand_final {
             match arguments.pop() {
                 Some(Value::Array(items)) => arguments.extend(items),
@@ -341,8 +340,12 @@ fn strip(element: &Element) -> Strip {
 /// Returns the keys and values of a list or an object.
 pub fn items(collection: &Value) -> Answer<Vec<(Value, Value)>> {
     match collection {
-        Value::Array(items) => Ok(items.iter().enumerate().map(|(at, item)| (Value::from(at), item.clone())).collect()),
-        Value::Object(map) => Ok(map.iter().map(|(key, value)| (Value::from(key.as_str()), value.clone())).collect()),
+        Value::Array(items) => {
+            Ok(items.iter().enumerate().map(|(at, item)| (Value::from(at), item.clone())).collect_vec())
+        }
+        Value::Object(map) => {
+            Ok(map.iter().map(|(key, value)| (Value::from(key.as_str()), value.clone())).collect_vec())
+        }
         other => Err(format!("{} is neither a list nor an object", shown(other))),
     }
 }

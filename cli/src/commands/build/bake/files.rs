@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use hoist_compose::model::{Build, Project, Service};
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::{Collect, SortedMap, json};
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
@@ -34,7 +34,7 @@ const USUAL: [&str; 8] = [
 /// # Errors
 /// Returns an error if a file does not exist or is invalid.
 pub fn load(cx: &Context, named: &[PathBuf], variables: &[String]) -> Result<Definitions, Failure> {
-    let usual = || USUAL.iter().map(PathBuf::from).filter(|path| path.is_file()).collect::<Vec<_>>();
+    let usual = || USUAL.iter().map(PathBuf::from).filter(|path| path.is_file()).collect_vec();
     let files = if named.is_empty() { usual() } else { named.to_vec() };
     if files.is_empty() {
         return Err(Failure::usage("no bake file found in this directory")
@@ -166,8 +166,8 @@ fn target(project: &Project, service: &Service, build: &Build) -> Result<Target,
     let pairs = |pairs: Vec<(&str, &str)>| {
         pairs.into_iter().map(|(name, value)| (name.to_owned(), Value::from(value))).collect::<Map<_, _>>()
     };
-    set("labels", pairs(build.labels.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect()).into())?;
-    set("extra-hosts", pairs(build.extra_hosts.pairs().collect()).into())?;
+    set("labels", pairs(build.labels.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect_vec()).into())?;
+    set("extra-hosts", pairs(build.extra_hosts.pairs().collect_vec()).into())?;
     let contexts = build.additional_contexts.iter().map(|(name, place)| {
         let place = match place.strip_prefix("service:") {
             Some(other) => format!("target:{}", other.replace('.', "_")),
@@ -187,11 +187,14 @@ fn target(project: &Project, service: &Service, build: &Build) -> Result<Target,
     set("cache-from", json!(build.cache_from))?;
     set("cache-to", json!(build.cache_to))?;
     set("entitlements", json!(build.entitlements))?;
-    let ssh: Vec<String> =
-        build.ssh.iter().map(|(id, path)| if path.is_empty() { id.clone() } else { format!("{id}={path}") }).collect();
+    let ssh: Vec<String> = build
+        .ssh
+        .iter()
+        .map(|(id, path)| if path.is_empty() { id.clone() } else { format!("{id}={path}") })
+        .collect_vec();
     set("ssh", json!(ssh))?;
     let ulimits: Vec<String> =
-        build.ulimits.iter().map(|(name, limit)| format!("{name}={}:{}", limit.soft, limit.hard)).collect();
+        build.ulimits.iter().map(|(name, limit)| format!("{name}={}:{}", limit.soft, limit.hard)).collect_vec();
     set("ulimits", json!(ulimits))?;
     set("shm-size", build.shm_size.map_or(Value::Null, |size| json!(size.0)))?;
     if build.no_cache {

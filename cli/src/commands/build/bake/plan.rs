@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use hoist_build::dockerfile::IgnoreFile;
-use hoist_toolbox::{SortedSet, suggest};
+use hoist_toolbox::{Collect, SortedSet, suggest};
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
@@ -123,7 +123,7 @@ impl Plan {
                 plan.targets.insert(name.to_owned(), target);
                 Ok(bases)
             })?;
-            let new: Vec<String> = order.into_iter().filter(|name| plan.ordered.insert(name.clone())).collect();
+            let new: Vec<String> = order.into_iter().filter(|name| plan.ordered.insert(name.clone())).collect_vec();
             plan.order.extend(new);
             plan.wanted.insert(name);
         }
@@ -161,7 +161,7 @@ fn unknown(definitions: &Definitions, name: &str) -> Failure {
     let near = suggest::nearest(name, names.clone());
     let hint = match near.first() {
         Some(near) => format!("did you mean {near}?"),
-        None => format!("the file defines {}", names.collect::<Vec<_>>().join(", ")),
+        None => format!("the file defines {}", names.collect_vec().join(", ")),
     };
     Failure::usage(format!("there is no target or group {name:?}")).hint(hint)
 }
@@ -185,7 +185,7 @@ fn follow(
         match seen.get(&other) {
             Some(true) => {}
             Some(false) => {
-                let open: Vec<&str> = path.iter().map(|(name, _)| name.as_str()).collect();
+                let open: Vec<&str> = path.iter().map(|(name, _)| name.as_str()).collect_vec();
                 return Err(Failure::new(format!("{circle}: {} → {other}", open.join(" → "))));
             }
             None => {
@@ -221,7 +221,7 @@ fn members(definitions: &Definitions, name: &str, out: &mut Vec<String>) -> Resu
                 }
             }
             Some(_) => {
-                let open: Vec<&str> = path.iter().filter_map(|(group, _)| group.as_deref()).collect();
+                let open: Vec<&str> = path.iter().filter_map(|(group, _)| group.as_deref()).collect_vec();
                 return Err(Failure::new(format!(
                     "groups contain each other in a cycle: {} → {name}",
                     open.join(" → ")

@@ -1,6 +1,6 @@
 //! Targets and their attributes.
 
-use hoist_toolbox::suggest;
+use hoist_toolbox::{Collect, suggest};
 use indexmap::IndexMap;
 use serde_json::Value;
 
@@ -121,7 +121,7 @@ impl Target {
             match (kind, whole.attributes.get_mut(name), value) {
                 (Kind::Map, Some(Value::Object(below)), Value::Object(above)) => below.extend(above.clone()),
                 (Kind::Growing, Some(Value::Array(below)), Value::Array(above)) => {
-                    let new: Vec<Value> = above.iter().filter(|item| !below.contains(item)).cloned().collect();
+                    let new: Vec<Value> = above.iter().filter(|item| !below.contains(item)).cloned().collect_vec();
                     below.extend(new);
                 }
                 _ => drop(whole.attributes.insert(name.clone(), value.clone())),
@@ -133,7 +133,7 @@ impl Target {
     /// Returns a list attribute.
     pub fn list(&self, name: &str) -> Vec<String> {
         let items = self.attributes.get(name).and_then(Value::as_array);
-        items.into_iter().flatten().filter_map(entry).collect()
+        items.into_iter().flatten().filter_map(entry).collect_vec()
     }
 
     pub fn text(&self, name: &str) -> Option<String> {
@@ -143,7 +143,7 @@ impl Target {
     /// Returns the targets that this one builds on.
     pub fn bases(&self) -> Vec<String> {
         let places = self.pairs("contexts").into_iter().filter_map(|(_, place)| place);
-        places.filter_map(|place| place.strip_prefix("target:").map(str::to_owned)).collect()
+        places.filter_map(|place| place.strip_prefix("target:").map(str::to_owned)).collect_vec()
     }
 
     pub fn flag(&self, name: &str) -> bool {
@@ -153,7 +153,7 @@ impl Target {
     /// Returns the pairs of a map attribute, with `None` for null.
     pub fn pairs(&self, name: &str) -> Vec<(String, Option<String>)> {
         let map = self.attributes.get(name).and_then(Value::as_object);
-        map.into_iter().flatten().map(|(key, value)| (key.clone(), super::eval::text(value).ok())).collect()
+        map.into_iter().flatten().map(|(key, value)| (key.clone(), super::eval::text(value).ok())).collect_vec()
     }
 }
 
@@ -162,7 +162,7 @@ fn entry(value: &Value) -> Option<String> {
     match value {
         Value::Object(map) => {
             let parts = map.iter().filter_map(|(key, value)| Some(format!("{key}={}", super::eval::text(value).ok()?)));
-            Some(parts.collect::<Vec<_>>().join(","))
+            Some(parts.collect_vec().join(","))
         }
         other => super::eval::text(other).ok().filter(|text| !text.is_empty()),
     }

@@ -1,7 +1,7 @@
 //! `sinfo`
 
 use hoist_proto::spec::{PartitionSpec, QueueNode, QueueSpec};
-use hoist_toolbox::Order;
+use hoist_toolbox::{Collect, Order};
 
 use super::{
     super::{ls::ranges, sbatch::hosts},
@@ -105,7 +105,7 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
         nodes.retain(|node| !node.ready && (!node.drained || !options.has("dead")));
     }
     if let Some(names) = options.list("nodes") {
-        let names: Vec<String> = names.iter().filter_map(|list| hosts(list)).flatten().collect();
+        let names: Vec<String> = names.iter().filter_map(|list| hosts(list)).flatten().collect_vec();
         nodes.retain(|node| names.contains(&node.name));
     }
     let columns = match (options.value("Format"), options.value("format")) {
@@ -130,7 +130,8 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
         if partitions.as_ref().is_some_and(|names| !names.contains(&partition.name)) {
             continue;
         }
-        let members: Vec<&QueueNode> = nodes.iter().filter(|node| node.partitions.contains(&partition.name)).collect();
+        let members: Vec<&QueueNode> =
+            nodes.iter().filter(|node| node.partitions.contains(&partition.name)).collect_vec();
         let mut groups: Vec<Group<'_>> = Vec::new();
         for node in members {
             let same = |group: &&mut Group<'_>| {
@@ -168,7 +169,7 @@ fn value(group: &Group<'_>, field: &str) -> String {
         "nodes" => group.nodes.len().to_string(),
         "statecompact" => state(node).1.to_owned(),
         "statelong" => state(node).0.to_owned(),
-        "nodelist" | "nodehost" => folded(&group.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
+        "nodelist" | "nodehost" => folded(&group.nodes.iter().map(|node| node.name.as_str()).collect_vec()),
         "cpus" => cpus(node.nano_cpus).to_string(),
         "cpusstate" => {
             let (taken, all) = (cpus(node.taken_nano_cpus), cpus(node.nano_cpus));
@@ -178,7 +179,7 @@ fn value(group: &Group<'_>, field: &str) -> String {
         }
         "memory" => (node.memory >> 20).to_string(),
         "freemem" => (node.memory.saturating_sub(node.taken_memory) >> 20).to_string(),
-        "gres" => match node.devices.iter().map(|(kind, count)| format!("{kind}:{count}")).collect::<Vec<_>>() {
+        "gres" => match node.devices.iter().map(|(kind, count)| format!("{kind}:{count}")).collect_vec() {
             none if none.is_empty() => "(null)".to_owned(),
             devices => devices.join(","),
         },
@@ -214,7 +215,7 @@ fn folded(names: &[&str]) -> String {
             ((stem, Some(number)), Some((last, numbers))) if stem == *last && !numbers.is_empty() => {
                 numbers.push(number)
             }
-            ((stem, number), _) => groups.push((stem, number.into_iter().collect())),
+            ((stem, number), _) => groups.push((stem, number.into_iter().collect_vec())),
         }
     }
     let text = groups.into_iter().map(|(stem, mut numbers)| {
@@ -225,7 +226,7 @@ fn folded(names: &[&str]) -> String {
             several => format!("{stem}[{}]", ranges(several)),
         }
     });
-    text.collect::<Vec<_>>().join(",")
+    text.collect_vec().join(",")
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ mod storage;
 use std::{net::TcpListener, path::Path};
 
 use hoist_docker::dto::system::Info;
+use hoist_toolbox::Collect;
 use host::Machine;
 
 use crate::{
@@ -111,7 +112,7 @@ fn firewall(runs: bool, warnings: Vec<String>) -> Vec<Finding> {
         Some((told, remedy)) => Finding::problem("firewall", told, remedy),
         None => Finding { state: State::Problem, ..Finding::good("firewall", warning) },
     };
-    warnings.into_iter().map(split).collect()
+    warnings.into_iter().map(split).collect_vec()
 }
 
 fn cluster_port(info: Option<&Info>) -> Finding {
