@@ -311,13 +311,16 @@ fn a_job_that_gives_way_goes_on_from_its_checkpoint_or_says_why_it_begins_again(
     host.hoist(&["job", "cancel", "2"]).ok();
     assert!(wait_until(|| host.job_state("1") == "running"), "{}", host.job_state("1"));
     assert!(wait_until(|| host.hoist(&["job", "logs", "1"]).stdout.lines().count() > 2));
-    let said = host.hoist(&["job", "show", "1"]).ok();
+    // The manager hears of the restore a moment after the processes have gone on.
+    let show = || host.hoist(&["job", "show", "1"]).ok();
+    assert!(!works || wait_until(|| show().contains("the job continued from it")), "{}", show());
+    let said = show();
     let container = host.hoist(&["ps", "-q", "--filter", "label=hoist.job.number=1"]).ok();
     let begun = host.hoist(&["exec", container.trim(), "cat", "/begun"]).ok();
     let first = host.hoist(&["job", "logs", "1"]).ok().lines().next().unwrap().to_owned();
     assert_eq!(begun, "began\n", "a file of its own came along, or is not there yet");
     if works {
-        assert!(said.contains("the job continued from it") && first != "1", "{said}: {first}");
+        assert_ne!(first, "1", "{said}");
     } else {
         let why = said.contains("criu does not work with this kernel") || said.contains("install it");
         assert!(
