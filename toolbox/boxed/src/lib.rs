@@ -102,6 +102,6 @@ impl VisitMut for Borrows {
         }
     }
 
-    /// What `Fn(&str)` borrows belongs to each call.
+    /// The references in `Fn(&str)` have a lifetime of their own for each call.
     fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut ParenthesizedGenericArguments) {}
 }
