@@ -86,6 +86,7 @@ impl Engine {
     /// parent cgroup is removed.
     #[hoist_toolbox::boxed]
     pub async fn close(&self) {
+        self.builder.close().await;
         self.inner.closing.cancel();
         self.inner.tasks.close();
         self.inner.tasks.wait().await;

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use hoist_toolbox::{Collect, task};
+use hoist_toolbox::{Collect, task::Tracked};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::Builder;
 use crate::cache::{choose, now};
@@ -24,6 +25,9 @@ pub(super) struct Upkeep {
     /// Held while entries are chosen and removed.
     collecting: tokio::sync::Mutex<()>,
     schedule: Mutex<Schedule>,
+    /// The planned and current runs. They keep the cache's database open, and thus locked.
+    runs: TaskTracker,
+    closing: CancellationToken,
 }
 
 /// The schedule for trimming the cache. Each run reads all records, so the pause after it grows with its duration.
@@ -35,7 +39,8 @@ struct Schedule {
 impl Upkeep {
     pub(super) fn new(cache_limit: u64) -> Self {
         let schedule = Mutex::new(Schedule { is_planned: false, not_before: Instant::now() });
-        Self { cache_limit, collecting: tokio::sync::Mutex::new(()), schedule }
+        let (runs, closing) = (TaskTracker::new(), CancellationToken::new());
+        Self { cache_limit, collecting: tokio::sync::Mutex::new(()), schedule, runs, closing }
     }
 
     fn schedule(&self) -> MutexGuard<'_, Schedule> {
@@ -84,8 +89,11 @@ impl<W: Worker> Builder<W> {
             }
             schedule.not_before
         };
-        task::spawn(async move {
-            tokio::time::sleep_until(not_before.into()).await;
+        self.upkeep.runs.start(async move {
+            let pause = tokio::time::sleep_until(not_before.into());
+            if builder.upkeep.closing.run_until_cancelled(pause).await.is_none() {
+                return;
+            }
             // This run may miss the results of a build that ends from now on, so that build must be able to plan
             // another run.
             builder.upkeep.schedule().is_planned = false;
@@ -95,6 +103,15 @@ impl<W: Worker> Builder<W> {
             }
             builder.upkeep.schedule().not_before = Instant::now() + began.elapsed() * SHARE;
         });
+    }
+
+    /// Cancels the planned trimming of the cache and waits for one in progress, so that dropping the builder unlocks
+    /// the cache. The next builder trims it after its first build.
+    #[hoist_toolbox::boxed]
+    pub async fn close(&self) {
+        self.upkeep.closing.cancel();
+        self.upkeep.runs.close();
+        self.upkeep.runs.wait().await;
     }
 
     async fn tidy(&self) -> Result<(), BuildError> {

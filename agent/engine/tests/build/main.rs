@@ -38,6 +38,7 @@ fn main() -> std::process::ExitCode {
         ("a_killed_daemons_build_is_swept_away", running::a_killed_daemons_build_is_swept_away),
         ("the_same_step_of_two_builds_runs_once", running::the_same_step_of_two_builds_runs_once),
         ("the_cache_keeps_to_its_limit", running::the_cache_keeps_to_its_limit),
+        ("a_closed_engine_unlocks_the_cache", running::a_closed_engine_unlocks_the_cache),
         ("results_go_where_they_are_asked", outputs::results_go_where_they_are_asked),
         ("the_same_sources_make_the_same_bytes", outputs::the_same_sources_make_the_same_bytes),
         ("buildah_makes_the_same_images", beside_buildah::buildah_makes_the_same_images),

@@ -274,3 +274,17 @@ pub fn the_cache_keeps_to_its_limit() {
         engine.close().await;
     });
 }
+
+/// Each build plans a trimming of the cache, which must not outlive the engine.
+pub fn a_closed_engine_unlocks_the_cache() {
+    machine(|m| async move {
+        let dir = context(m.root(), &[("x", "")]);
+        for _ in 0..20 {
+            let engine = m.engine().await;
+            for _ in 0..3 {
+                build(&engine, request("FROM scratch\nCOPY x /x\n", &dir)).await.image();
+            }
+            engine.close().await;
+        }
+    });
+}
