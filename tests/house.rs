@@ -12,8 +12,8 @@ const TOOLBOX: &str = "hoist-toolbox";
 
 /// Hoist's crates, each with the other crates of Hoist that it may import. Imports only go from upper to lower layers.
 const HOUSE: &[(&str, &[&str])] = &[
-    ("hoist-boxed", &[]),
-    (TOOLBOX, &["hoist-boxed"]),
+    ("hoist-macros", &[]),
+    (TOOLBOX, &["hoist-macros"]),
     ("hoist-proto", &[]),
     ("hoist-oci", &["hoist-proto"]),
     ("hoist-compose", &["hoist-proto"]),
@@ -102,23 +102,39 @@ const HOUSE: &[(&str, &[&str])] = &[
             "hoist-device",
         ],
     ),
-    ("hoist-args", &["hoist-proto"]),
+    ("hoist-args", &["hoist-macros", "hoist-proto"]),
     // The command line knows the API's types, but not the server.
+    ("hoist-cli-base", &["hoist-args", "hoist-docker", "hoist-proto", "hoist-template", "hoist-runtime"]),
+    ("hoist-cli-engine", &["hoist-args", "hoist-cli-base", "hoist-docker", "hoist-proto", "hoist-image"]),
+    (
+        "hoist-cli-compose",
+        &[
+            "hoist-args",
+            "hoist-cli-base",
+            "hoist-cli-engine",
+            "hoist-docker",
+            "hoist-proto",
+            "hoist-compose",
+            "hoist-manager",
+            "hoist-image",
+            "hoist-build",
+        ],
+    ),
     (
         "hoist-cli",
         &[
-            "hoist-args",
             "hoist-apptainer",
+            "hoist-args",
+            "hoist-cli-base",
+            "hoist-cli-engine",
+            "hoist-cli-compose",
             "hoist-docker",
-            "hoist-template",
             "hoist-proto",
             "hoist-compose",
             "hoist-link",
             "hoist-manager",
             "hoist-runtime",
-            "hoist-image",
             "hoist-network",
-            "hoist-build",
         ],
     ),
     (
@@ -341,14 +357,14 @@ fn routes_are_in_the_table() {
 /// Places where the command line reads JSON that is not a response of the API: its own files, those that users write,
 /// and what other programs print.
 const OWN_FILES: &[&str] = &[
-    "cli/src/commands/build/",
-    "cli/src/commands/compose/providers.rs",
-    "cli/src/commands/compose/remote.rs",
+    "cli/compose/src/build/",
+    "cli/compose/src/compose/providers.rs",
+    "cli/compose/src/compose/remote.rs",
     "cli/src/commands/lab/state.rs",
-    "cli/src/commands/manifest/store.rs",
-    "cli/src/contexts/",
-    "cli/src/credentials.rs",
-    "cli/src/credentials/",
+    "cli/engine/src/manifest/store.rs",
+    "cli/base/src/contexts/",
+    "cli/base/src/credentials.rs",
+    "cli/base/src/credentials/",
     "cli/src/preferences.rs",
 ];
 

@@ -6,12 +6,12 @@ use hoist_proto::{
     id::{NetworkId, NodeId, TaskId},
     spec::{NetworkMember, Node, VirtualService},
 };
-use hoist_toolbox::{Collect, SortedMap, SortedSet, json};
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap, SortedSet, json};
+use serde::Serialize;
 
 /// Everything that was reported. It is stored on disk, so that a daemon that starts while no manager is reachable knows
 /// it too.
-#[derive(Debug, Default, Clone, Serialize, Deserialize)]
+#[derive(Debug, Default, Clone, Serialize, DeserializeFields)]
 #[serde(default)]
 pub(crate) struct Overlays {
     /// The address where the node's own tunnels end.

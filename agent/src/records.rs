@@ -10,8 +10,8 @@ use hoist_proto::{
     id::{ConfigId, NetworkId, NodeId, SecretId, TaskId, VolumeId},
     spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task},
 };
-use hoist_toolbox::{Collect, SortedMap};
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
+use serde::Serialize;
 
 use crate::overlay::Overlays;
 
@@ -35,7 +35,7 @@ pub(crate) struct Known {
 }
 
 /// The assignments as saved on disk, which include no secrets.
-#[derive(Default, Clone, Serialize, Deserialize)]
+#[derive(Default, Clone, Serialize, DeserializeFields)]
 #[serde(default)]
 pub(crate) struct Assigned {
     pub(crate) format: u32,

@@ -12,7 +12,7 @@ use axum::{
 };
 use hoist_cluster::Found;
 use hoist_image::Images;
-use serde::Deserialize;
+use hoist_toolbox::DeserializeFields;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio_util::io::ReaderStream;
 
@@ -31,7 +31,7 @@ pub fn router(images: Images) -> Router {
         .with_state(images)
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, DeserializeFields)]
 struct Asked {
     name: String,
 }

@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 
 use fs_err as fs;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Order};
+use hoist_toolbox::{Collect, DeserializeFields, Order};
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::args::Flags;
 use crate::container::{self, Action, Plan, Request, namespace, supervise};
@@ -29,7 +29,7 @@ use crate::{job, say};
 const READY: &[u8] = b"ready";
 
 /// An instance, as stored in the home directory.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, DeserializeFields)]
 struct Record {
     name: String,
     pid: u32,

@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use hoist_toolbox::{Collect, SortedMap};
-use serde::Deserialize;
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
 
 use super::{
     args::{
@@ -25,7 +24,7 @@ use super::{
 };
 
 /// The settings for commands. Those for registries are in [`credentials`](super::credentials).
-#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, DeserializeFields)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Preferences {
     ps_format: String,
@@ -48,7 +47,7 @@ pub struct Preferences {
 }
 
 /// The proxies of one daemon's containers and builds.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
 #[serde(default, rename_all = "camelCase")]
 struct Proxies {
     http_proxy: String,

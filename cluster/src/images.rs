@@ -17,7 +17,7 @@ use hoist_proto::{
     wire::tunnel_client::TunnelClient,
 };
 use hoist_toolbox::task;
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::{Collect, DeserializeFields, json};
 use hyper_util::rt::TokioIo;
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
@@ -88,7 +88,7 @@ async fn pass(stream: UnixStream, mut client: TunnelClient<tonic::transport::Cha
 }
 
 /// The image that a name refers to on a node.
-#[derive(Debug, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, serde::Serialize, DeserializeFields)]
 pub struct Found {
     pub id: String,
 }

@@ -17,8 +17,7 @@ use axum::http::Method;
 use hoist_api::error::ApiError;
 use hoist_toolbox::json;
 use hoist_toolbox::task::Tracked;
-use hoist_toolbox::{hex, random};
-use serde::Deserialize;
+use hoist_toolbox::{DeserializeFields, hex, random};
 use serde_json::json;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -107,7 +106,7 @@ impl Terminals {
             "AttachStdin": true, "AttachStdout": true, "AttachStderr": true, "Tty": true,
             "Cmd": ["/bin/sh", "-c", SHELL], "Env": ["TERM=xterm-256color"], "ConsoleSize": [ROWS, COLUMNS],
         });
-        #[derive(Deserialize)]
+        #[derive(DeserializeFields)]
         #[serde(rename_all = "PascalCase")]
         struct Created {
             id: String,

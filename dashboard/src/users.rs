@@ -11,7 +11,7 @@ use argon2::{
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
 use hoist_api::{dto::dashboard, error::ApiError};
-use hoist_toolbox::{Collect, Replace, blocking};
+use hoist_toolbox::{Collect, DeserializeFields, Replace, blocking};
 use hoist_toolbox::{SortedMap, json};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -36,14 +36,14 @@ pub enum Role {
     Act,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, DeserializeFields)]
 struct User {
     role: Role,
     /// As argon2 writes it, with its parameters.
     hash: String,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, DeserializeFields)]
 struct File {
     version: u32,
     users: SortedMap<String, User>,

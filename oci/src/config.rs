@@ -1,7 +1,7 @@
 //! An image's configuration: OCI's config.md with Docker's additional fields.
 
 use hoist_proto::spec::Healthcheck;
-use hoist_toolbox::{Collect, SortedMap};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
@@ -10,7 +10,7 @@ use crate::platform::Platform;
 use crate::{health, or_default};
 
 /// The configuration blob of an image.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct ImageConfig {
     /// The time of its creation, RFC 3339.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -45,7 +45,7 @@ pub struct ImageConfig {
 }
 
 /// The settings with which a container of the image starts.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContainerConfig {
     /// User, and group after a colon, by name or number.
@@ -96,7 +96,7 @@ pub struct ContainerConfig {
 }
 
 /// The layers of an image.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct RootFs {
     /// Always `layers`.
     #[serde(rename = "type", default)]
@@ -113,7 +113,7 @@ impl Default for RootFs {
 }
 
 /// One step in the creation of an image.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct History {
     /// The time of the step, RFC 3339.

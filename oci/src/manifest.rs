@@ -1,6 +1,6 @@
 //! Manifests and indexes in the formats of OCI and of Docker (schema 2).
 
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::{Collect, DeserializeFields, json};
 use hoist_toolbox::{Order, SortedMap};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -76,7 +76,7 @@ pub mod media_type {
 }
 
 /// A pointer to a blob (OCI descriptor.md).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(rename_all = "camelCase")]
 pub struct Descriptor {
     /// The type of the blob; empty if it is unknown.
@@ -114,7 +114,7 @@ impl Descriptor {
 }
 
 /// One image's manifest (OCI manifest.md; Docker's schema 2 has the same fields).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
     /// Always 2.
@@ -131,7 +131,7 @@ pub struct Manifest {
 }
 
 /// A list of manifests, one for each platform (OCI image-index.md; Docker's manifest list).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(rename_all = "camelCase")]
 pub struct Index {
     /// Always 2.

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 
-use hoist_toolbox::Collect;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{Collect, DeserializeFields};
+use serde::Serialize;
 
 use crate::or_default;
 
 /// An operating system, architecture and variant, in Go's names.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, DeserializeFields)]
 pub struct Platform {
     /// The operating system, such as `linux`; empty if it is unknown, as in Go's programs.
     #[serde(default, deserialize_with = "or_default")]

@@ -12,7 +12,7 @@ use hoist_proto::{
     spec::{Logging, NamespaceMode, SeccompChoice, Ulimit},
     unit,
 };
-use hoist_toolbox::{Collect, SortedMap, json};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
 use hoist_toolbox::{instance::DATA_ROOT, user_roots};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -21,7 +21,7 @@ use tracing::level_filters::LevelFilter;
 use super::{DaemonError, roots::RUN_ROOT};
 
 /// All settings of a daemon, under dockerd's names.
-#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, DeserializeFields)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct DaemonSettings {
     /// Sentences about keys of the file that have no effect.
@@ -95,7 +95,7 @@ pub struct DaemonSettings {
 }
 
 /// `proxies`: the proxies for registries. The environment's variables apply to those that are not set.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Proxies {
     pub http_proxy: Option<String>,
@@ -104,7 +104,7 @@ pub struct Proxies {
 }
 
 /// A range of `default-address-pools`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
 #[serde(deny_unknown_fields)]
 pub struct AddressPool {
     pub base: String,
@@ -112,7 +112,7 @@ pub struct AddressPool {
 }
 
 /// A limit of `default-ulimits`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Limit {
     pub name: String,

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use hoist_toolbox::DeserializeFields;
 use serde::{Deserialize, Serialize};
 
 use crate::dockerfile::Span;
@@ -17,7 +18,7 @@ impl fmt::Display for StepId {
 }
 
 /// Information about a step before it runs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct StepInfo {
     pub id: StepId,
     /// `[build 2/5] RUN make`, `exporting to image`, ….

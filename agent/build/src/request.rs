@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use hoist_oci::LayerForm;
 use hoist_proto::spec::{Resources, Ulimit};
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{DeserializeFields, SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 use crate::dockerfile::NetworkMode;
@@ -152,7 +152,7 @@ impl From<NetworkMode> for NetworkChoice {
 }
 
 /// The attestations that a build makes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Attestations {
     pub provenance: Option<Provenance>,
@@ -160,7 +160,7 @@ pub struct Attestations {
 }
 
 /// The settings of a provenance.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Provenance {
     /// Also includes the arguments, the Dockerfile and the steps.
@@ -237,7 +237,7 @@ pub enum Output {
 }
 
 /// The options for an image in one output.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct ImageOutput {
     /// Whether to use OCI's media types instead of Docker's.
@@ -264,7 +264,7 @@ pub enum Push {
 }
 
 /// A cache outside this machine's own, as in `--cache-from` and `--cache-to`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct CacheLocation {
     /// `registry`, `local`, `inline`.
     pub kind: String,

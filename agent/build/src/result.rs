@@ -1,10 +1,10 @@
 //! The result of a build, and information about the cache.
 
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 /// The result of a completed build.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct BuildResult {
     /// The image's id (the digest of its configuration), if the build has created an image.
     pub image: Option<String>,
@@ -17,7 +17,7 @@ pub struct BuildResult {
 }
 
 /// An entry of the build cache.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct CacheEntry {
     /// Does not change as long as the entry exists.
     pub id: String,

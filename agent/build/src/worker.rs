@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use hoist_oci::{Attestation, Compression, Digest, ImageConfig, LayerForm, Platform};
 use hoist_proto::spec::{Resources, Ulimit};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{DeserializeFields, SortedMap};
 use tokio_util::sync::CancellationToken;
 
 use crate::{BuildError, Logins, NetworkChoice, Push, Secret, Stream};
@@ -115,7 +115,7 @@ pub struct NamedDevices {
 pub type Sink = Arc<dyn Fn(Stream, &[u8]) + Send + Sync>;
 
 /// The digests and sizes of a layer's archive.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, DeserializeFields)]
 pub struct LayerDigest {
     /// The digest of the uncompressed archive.
     pub diff_id: Digest,
@@ -129,7 +129,7 @@ pub struct LayerDigest {
 }
 
 /// A layer's blob at a registry or in an image layout.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, DeserializeFields)]
 pub struct LayerBlob {
     pub media_type: String,
     pub digest: String,

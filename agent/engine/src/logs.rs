@@ -12,8 +12,8 @@ use std::sync::Arc;
 use flate2::read::GzDecoder;
 use hoist_proto::clock::Timestamp;
 use hoist_runtime::supervisor::{Request, cut_mark};
-use hoist_toolbox::blocking;
 use hoist_toolbox::task::Tracked;
+use hoist_toolbox::{DeserializeFields, blocking};
 use rustix::fs::{Mode, OFlags};
 use serde::Deserialize;
 use tokio::sync::mpsc;
@@ -368,7 +368,7 @@ fn last_lines(file: &mut File, count: usize) -> io::Result<(usize, u64)> {
 
 /// Finds the next line with a time that begins within `room` bytes; returns its distance and its time.
 fn next_time(reader: &mut impl BufRead, room: u64) -> io::Result<Option<(u64, Timestamp)>> {
-    #[derive(Deserialize)]
+    #[derive(DeserializeFields)]
     struct Stamp {
         time: Timestamp,
     }

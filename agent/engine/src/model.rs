@@ -7,7 +7,7 @@ use hoist_proto::clock::Timestamp;
 use hoist_proto::id::{ContainerId, ExecId};
 use hoist_proto::spec::{ContainerSpec, Healthcheck, MountKind, PublishedPort, Resources, RestartPolicy};
 pub use hoist_runtime::launch::TerminalSize;
-use hoist_toolbox::{Collect, SortedMap};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
 use serde::{Deserialize, Serialize};
 
 /// The result of [`Engine::create`](crate::Engine::create).
@@ -57,7 +57,7 @@ impl Status {
 }
 
 /// A container's state.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct State {
     pub status: Status,
@@ -85,7 +85,7 @@ pub struct State {
 }
 
 /// The results of a health check.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Health {
     pub status: HealthStatus,
@@ -116,7 +116,7 @@ impl HealthStatus {
 }
 
 /// One run of a health check.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 pub struct HealthResult {
     pub start: Timestamp,
     pub end: Timestamp,
@@ -127,7 +127,7 @@ pub struct HealthResult {
 }
 
 /// The settings that actually apply: the spec combined with the image.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Effective {
     pub entrypoint: Vec<String>,
@@ -163,7 +163,7 @@ impl Effective {
 }
 
 /// A mount as it was actually set up.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct MountPoint {
     pub kind: MountKind,
@@ -208,7 +208,7 @@ pub struct Container {
 }
 
 /// A container's SELinux labels; one that it does not have is empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct SelinuxLabels {
     pub process: String,
     /// The label of its files.

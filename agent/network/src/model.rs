@@ -4,15 +4,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use hoist_proto::spec::{self, IpamPool, NetworkSpec, PortSpec, PublishedPort};
-use hoist_toolbox::{Collect, SortedMap};
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
+use serde::Serialize;
 
 use crate::key::NodeKey;
 use crate::mac::MacAddress;
 use crate::subnet::Subnet;
 
 /// An existing network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Network {
     /// 64 hexadecimal digits.
     pub id: String,
@@ -36,7 +36,7 @@ pub struct Network {
 }
 
 /// A subnet of an existing network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct NetworkSubnet {
     pub subnet: Subnet,
     /// The range from which containers get their addresses, unless they request a specific one.
@@ -61,7 +61,7 @@ impl From<&NetworkSubnet> for IpamPool {
 }
 
 /// This machine's part of a network that spans machines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Overlay {
     /// The network's VXLAN identifier, 24 bits; the same on all machines.
     pub vni: u32,
@@ -76,7 +76,7 @@ pub struct Overlay {
 }
 
 /// A container on another machine that is connected to a network that spans machines.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Peer {
     /// Unique within its network.
     pub id: String,
@@ -163,7 +163,7 @@ pub struct Connections {
 }
 
 /// A request to connect a container to a network.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct ConnectRequest {
     /// Name, id or unambiguous prefix of an id.
@@ -195,7 +195,7 @@ pub struct ConnectRequest {
 }
 
 /// A container's connection to one network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Endpoint {
     /// 64 hexadecimal digits.
     pub id: String,
@@ -248,7 +248,7 @@ pub struct Attached {
 }
 
 /// `dns`, `dns_search` and `dns_opt` of a container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct DnsConfig {
     /// Name servers to use instead of the host's. They are contacted from inside the container's namespace.

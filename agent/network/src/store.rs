@@ -11,7 +11,7 @@ use fs_err as fs;
 use hoist_proto::spec::PublishedPort;
 use hoist_toolbox::Replace;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Order};
+use hoist_toolbox::{Collect, DeserializeFields, Order};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -31,7 +31,7 @@ struct Versioned<T> {
 }
 
 /// A container's network state.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 pub(crate) struct Record {
     pub(crate) container: String,
     /// Whether it has a network namespace; a container on the host's network has none.

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 /// An existing volume.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Volume {
     pub name: String,
     /// Always `local`.
@@ -29,7 +29,7 @@ pub struct Volume {
 }
 
 /// The contents of a volume's file on disk.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, DeserializeFields)]
 pub(crate) struct Record {
     pub version: u32,
     #[serde(flatten)]

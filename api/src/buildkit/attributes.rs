@@ -6,8 +6,7 @@ use std::collections::HashMap;
 
 use hoist_build::{Attestations, CacheLocation, Provenance, dockerfile::is_dockerfile};
 use hoist_proto::{spec::Resources, unit};
-use hoist_toolbox::{Collect, SortedMap, json};
-use serde::Deserialize;
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
 
 use super::{graph, words::control::Definition};
 use crate::dto::{
@@ -84,7 +83,7 @@ pub fn frontend(attributes: impl IntoIterator<Item = (String, String)>, inputs: 
 }
 
 /// A cache to read, in the JSON format of clients.
-#[derive(Deserialize)]
+#[derive(DeserializeFields)]
 #[serde(rename_all = "PascalCase")]
 struct CacheImport {
     r#type: String,

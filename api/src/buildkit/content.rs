@@ -7,8 +7,8 @@ use std::{
 };
 
 use hoist_image::Digest;
-use hoist_toolbox::json;
 use hoist_toolbox::task;
+use hoist_toolbox::{DeserializeFields, json};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt, sync::mpsc::channel};
@@ -31,13 +31,13 @@ const WAITING: usize = 8;
 const LARGEST_DOCUMENT: u64 = 64 << 20;
 
 /// The reference to a blob in a manifest or an index.
-#[derive(Deserialize)]
+#[derive(DeserializeFields)]
 #[serde(rename_all = "camelCase")]
 struct Part {
     digest: Digest,
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializeFields)]
 struct Manifest {
     /// An index has none.
     config: Option<Part>,
@@ -45,7 +45,7 @@ struct Manifest {
     layers: Vec<Part>,
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializeFields)]
 struct Index {
     manifests: Vec<Value>,
 }

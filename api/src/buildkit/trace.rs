@@ -9,9 +9,8 @@ use axum::{
 };
 use base64::Engine as _;
 use bytes::Bytes;
-use hoist_toolbox::{Collect, SortedMap, json};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
 use prost::Message;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
@@ -30,7 +29,7 @@ use crate::{
 /// The value of `remote` for a context that is uploaded in another request.
 const UPLOAD: &str = "upload-request";
 
-#[derive(Deserialize)]
+#[derive(DeserializeFields)]
 #[serde(rename_all = "PascalCase")]
 struct Exporter {
     r#type: String,

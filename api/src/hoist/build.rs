@@ -20,8 +20,8 @@ use hoist_build::{
 use hoist_image::archive::{ArchiveOptions, archive as pack};
 use hoist_toolbox::json;
 use hoist_toolbox::task;
-use hoist_toolbox::{SortedMap, blocking};
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap, blocking};
+use serde::Serialize;
 use tokio_util::io::SyncIoBridge;
 
 use crate::body::ExactBody;
@@ -284,7 +284,7 @@ pub async fn cache(With(state): With<State>) -> Result<Json<Vec<CacheEntry>>, Ap
 }
 
 /// The body of `POST /hoist/v1/build/prune`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default)]
 pub struct PruneOrder {
     all: bool,

@@ -12,9 +12,9 @@ use axum::{
 };
 use hoist_device::{Device, Kind};
 use hoist_proto::spec::{DeviceFigures, DeviceProcess, DeviceUse};
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::{Collect, DeserializeFields, json};
 use hoist_toolbox::{SortedMap, blocking};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::json::Json;
@@ -200,7 +200,7 @@ fn who(process: &DeviceProcess, holders: &[Holder]) -> Process {
 }
 
 /// The body of the requests that set a device aside and return it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct One {
     kind: String,

@@ -9,9 +9,8 @@ use axum::{
 use hoist_engine::{AttachOptions, Created, Engine, EngineError, RemoveOptions, WaitCondition, WaitResult};
 use hoist_image::{Credentials, PullPolicy};
 use hoist_proto::spec::ContainerSpec;
-use hoist_toolbox::Collect;
+use hoist_toolbox::{Collect, DeserializeFields};
 use hyper::upgrade::OnUpgrade;
-use serde::Deserialize;
 
 use super::session::{self, Event, Gone, Order, Session};
 use crate::{
@@ -30,7 +29,7 @@ use crate::{
 };
 
 /// The body of the request.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default)]
 struct Run {
     name: String,
@@ -46,7 +45,7 @@ struct Run {
     console_size: Option<(u16, u16)>,
 }
 
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, DeserializeFields)]
 #[serde(default)]
 struct Attach {
     stdin: bool,

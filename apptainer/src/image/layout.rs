@@ -3,15 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use hoist_image::{AnyManifest, Descriptor, ImageConfig, Index, Platform, decompress};
-use hoist_toolbox::{Collect, json};
-use serde::Deserialize;
+use hoist_toolbox::{Collect, DeserializeFields, json};
 use serde::de::DeserializeOwned;
 
 use super::registry::Fetched;
 use crate::container::points::find;
 use crate::failure::{Doing, Failure, Result};
 
-#[derive(Deserialize)]
+#[derive(DeserializeFields)]
 #[serde(rename_all = "PascalCase")]
 struct DockerImage {
     config: String,

@@ -6,9 +6,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use hoist_image::{
     AnyManifest, Credentials, Descriptor, ImageConfig, Manifest, Options, Platform, Reference, Remote, RemoteManifest,
 };
-use hoist_toolbox::json;
 use hoist_toolbox::unit::format_bytes;
-use serde::Deserialize;
+use hoist_toolbox::{DeserializeFields, json};
 
 use super::cache::Cache;
 use crate::args::Registry;
@@ -20,7 +19,7 @@ const DAEMON_FILE: &str = "/etc/hoist/daemon.json";
 /// The maximum number of layers to download at the same time.
 const AT_ONCE: usize = 3;
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "kebab-case")]
 struct DaemonFile {
     registry_mirrors: Vec<String>,

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Subcommand, ValueEnum};
+use hoist_macros::Flags;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Examples:
@@ -62,7 +63,7 @@ pub enum UserCommand {
     },
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist dashboard user add --role act anna")]
 pub struct AddUserArgs {
     #[arg(value_name = "NAME")]

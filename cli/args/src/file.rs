@@ -1,6 +1,7 @@
 //! Commands for secrets and configs, which work alike.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use hoist_macros::Flags;
 
 use super::ListFormat;
 
@@ -40,7 +41,7 @@ pub enum ConfigCommand {
     Update(UpdateArgs),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  printf s3cret | hoist secret create key -")]
 pub struct SecretCreateArgs {
     /// Secret driver that provides the contents
@@ -50,7 +51,7 @@ pub struct SecretCreateArgs {
     pub plain: CreateArgs,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist config create nginx.conf ./nginx.conf")]
 pub struct CreateArgs {
     /// Add a label
@@ -66,7 +67,7 @@ pub struct CreateArgs {
     pub file: Option<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist secret update key ./new-key")]
 pub struct UpdateArgs {
     /// Exit immediately instead of waiting until the services are updated
@@ -82,7 +83,7 @@ pub struct UpdateArgs {
     pub file: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist secret inspect --pretty key")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -95,7 +96,7 @@ pub struct InspectArgs {
     pub names: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist secret ls --filter name=key")]
 pub struct LsArgs {
     /// Filter by a condition on id, label or name
@@ -108,7 +109,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist secret rm key")]
 pub struct RmArgs {
     #[arg(value_name = "NAME", required = true)]

@@ -1,6 +1,7 @@
 //! Commands for the GPUs of all nodes.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use hoist_macros::Flags;
 
 use super::ListFormat;
 
@@ -19,7 +20,7 @@ pub enum GpuCommand {
     Return(ReturnArgs),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist gpu ls --format '{{.Node}} {{.Device}} {{.Utilisation}}'")]
 pub struct LsArgs {
     #[command(flatten)]
@@ -31,7 +32,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 pub struct Which {
     /// Show only the devices of this node
     #[arg(long, value_name = "NODE")]
@@ -41,7 +42,7 @@ pub struct Which {
     pub all: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist gpu top --no-stream --format json")]
 pub struct TopArgs {
     #[command(flatten)]
@@ -53,7 +54,7 @@ pub struct TopArgs {
     pub format: ListFormat,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist gpu drain --node lab2 --reason 'fan is broken' nvidia.com/gpu=3")]
 pub struct DrainArgs {
     /// Node that has the devices [default: this node]
@@ -66,7 +67,7 @@ pub struct DrainArgs {
     pub devices: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist gpu return --node lab2 nvidia.com/gpu=3")]
 pub struct ReturnArgs {
     /// Node that has the devices [default: this node]

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use hoist_macros::Flags;
 
 use super::ListFormat;
 
@@ -38,7 +39,7 @@ pub enum ImageCommand {
     Tag(TagArgs),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist history --no-trunc nginx")]
 pub struct HistoryArgs {
     #[command(flatten)]
@@ -59,7 +60,7 @@ pub struct HistoryArgs {
     pub image: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist import -c 'CMD [\"/bin/sh\"]' rootfs.tar mine:1")]
 pub struct ImportArgs {
     /// Dockerfile instruction to apply to the image
@@ -79,7 +80,7 @@ pub struct ImportArgs {
     pub image: Option<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist image inspect -f '{{.Config.Cmd}}' nginx")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -92,7 +93,7 @@ pub struct InspectArgs {
     pub images: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist load -i images.tar")]
 pub struct LoadArgs {
     /// Read from a file instead of standard input
@@ -106,7 +107,7 @@ pub struct LoadArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:
   hoist images --filter dangling=true
   hoist images --format '{{.Repository}}:{{.Tag}} {{.Size}}'")]
@@ -136,7 +137,7 @@ pub struct LsArgs {
     pub repository: Option<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist image prune -a --filter until=240h")]
 pub struct PruneArgs {
     /// Remove all images that no container uses, not only those without a name
@@ -150,7 +151,7 @@ pub struct PruneArgs {
     pub force: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist pull --platform linux/arm64 debian:12")]
 pub struct PullArgs {
     /// Download all tags of the repository
@@ -169,7 +170,7 @@ pub struct PullArgs {
     pub image: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist push registry.example.com/team/app:1.2")]
 pub struct PushArgs {
     /// Upload all tags of the repository
@@ -188,7 +189,7 @@ pub struct PushArgs {
     pub image: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist rmi debian:11 mine:old")]
 pub struct RmArgs {
     /// Remove images even if stopped containers use them or they have other names
@@ -204,7 +205,7 @@ pub struct RmArgs {
     pub images: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist save -o images.tar web:1 db:1")]
 pub struct SaveArgs {
     /// Write to a file instead of standard output
@@ -217,7 +218,7 @@ pub struct SaveArgs {
     pub images: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist tag app:latest registry.example.com/team/app:1.2")]
 pub struct TagArgs {
     #[arg(value_name = "SOURCE_IMAGE[:TAG]")]

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use hoist_macros::Flags;
 
 use super::{
     ListFormat,
@@ -68,7 +69,7 @@ pub enum JobCommand {
     Rm(NamesArgs),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(
     disable_help_flag = true,
     override_usage = "hoist job run [OPTIONS] IMAGE [COMMAND] [ARG...]",
@@ -82,7 +83,7 @@ pub struct RunArgs {
     pub submit: SubmitFlags,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(
     disable_help_flag = true,
     override_usage = "hoist job submit [OPTIONS] IMAGE [COMMAND] [ARG...]",
@@ -98,7 +99,7 @@ pub struct SubmitArgs {
 }
 
 // The flags that `run` and `submit` share: those for jobs, and those of `hoist run`.
-#[derive(Debug, Clone, Default, Args)]
+#[derive(Debug, Clone, Default, Flags)]
 pub struct SubmitFlags {
     #[command(flatten)]
     pub job: JobFlags,
@@ -137,7 +138,7 @@ impl SubmitFlags {
     }
 }
 
-#[derive(Debug, Clone, Default, Args)]
+#[derive(Debug, Clone, Default, Flags)]
 #[command(next_help_heading = "Job")]
 pub struct JobFlags {
     /// Number of tasks to start together, each with the requested resources [default: 1]
@@ -221,7 +222,7 @@ pub struct JobFlags {
 }
 
 // Selects jobs by owner or state.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Default, Flags)]
 pub struct WhichJobs {
     /// Only your own jobs
     #[arg(long)]
@@ -234,7 +235,7 @@ pub struct WhichJobs {
     pub state: Option<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:\n  hoist job ls --me\n  hoist job ls --user ann --state running")]
 pub struct LsArgs {
     /// Include finished jobs
@@ -249,7 +250,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist job show 12 --format '{{.State}}'")]
 pub struct ShowArgs {
     /// Output format: json or a Go template
@@ -260,7 +261,7 @@ pub struct ShowArgs {
     pub jobs: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist job logs -f 12")]
 pub struct LogsArgs {
     /// Follow the output
@@ -280,7 +281,7 @@ pub struct LogsArgs {
     pub job: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist job attach --rank 1 12")]
 pub struct OneArgs {
     /// Task of the job; the first is 0
@@ -291,7 +292,7 @@ pub struct OneArgs {
     pub job: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(
     override_usage = "hoist job exec [OPTIONS] JOB COMMAND [ARG...]",
     after_help = "Examples:\n  hoist job exec 12 nvidia-smi\n  hoist job exec -it --rank 1 12 bash"
@@ -320,7 +321,7 @@ pub struct ExecArgs {
     pub words: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist job forward 12 9000:8888")]
 pub struct ForwardArgs {
     /// Task of the job; the first is 0
@@ -348,7 +349,7 @@ pub enum CronCommand {
     Rm(CronNamesArgs),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist job cron ls --format '{{.Name}} {{.Next}}'")]
 pub struct CronLsArgs {
     #[command(flatten)]
@@ -358,14 +359,14 @@ pub struct CronLsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist job cron pause nightly")]
 pub struct CronNamesArgs {
     #[arg(value_name = "NAME", required = true)]
     pub names: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 pub struct NamesArgs {
     /// Job number (for an array, all its jobs), NUMBER_INDEX or name
     #[arg(value_name = "JOB", required_unless_present_any = ["me", "user", "state"])]
@@ -374,7 +375,7 @@ pub struct NamesArgs {
     pub which: WhichJobs,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:
   hoist job update --time 8h --priority 5 12
   hoist job update --partition long 13            only the time limit of a running job can change")]
@@ -406,7 +407,7 @@ pub struct UpdateArgs {
 }
 
 // `hoist queue`
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:
   hoist queue                      pending jobs, why they wait, and when they are expected to start
   hoist queue rules                print the queue's rules as YAML
@@ -429,7 +430,7 @@ pub enum QueueCommand {
 }
 
 // `hoist usage`
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:
   hoist usage --since 2026-11-01
   hoist usage --by project --format csv")]
@@ -449,7 +450,7 @@ pub struct UsageArgs {
 }
 
 // Slurm's commands parse their own arguments.
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 pub struct SlurmArgs {
     #[arg(value_name = "ARG", trailing_var_arg = true, allow_hyphen_values = true)]
     pub words: Vec<String>,

@@ -1,6 +1,7 @@
 //! Commands for labs: clusters of simulated machines in network namespaces.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use hoist_macros::Flags;
 
 use super::ListFormat;
 
@@ -32,14 +33,14 @@ pub enum LabCommand {
 }
 
 // Selects a lab.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Flags)]
 pub struct Which {
     /// Name of the lab
     #[arg(long = "lab", value_name = "NAME", default_value = "lab")]
     pub name: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:
   hoist lab up --managers 3 --workers 4
   hoist -c lab-m1 node ls")]
@@ -63,14 +64,14 @@ pub struct UpArgs {
     pub lab: Which,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist lab down")]
 pub struct DownArgs {
     #[command(flatten)]
     pub lab: Which,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist lab ls --format '{{.Name}} {{.Address}}'")]
 pub struct LsArgs {
     #[command(flatten)]
@@ -83,7 +84,7 @@ pub struct LsArgs {
     pub lab: Option<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist lab exec w1 -- wget -qO- http://10.213.0.1:8080")]
 pub struct ExecArgs {
     #[command(flatten)]
@@ -94,7 +95,7 @@ pub struct ExecArgs {
     pub command: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:
   hoist lab cut m1                  isolate m1
   hoist lab cut m1 w1 w2            isolate three machines, which still reach each other
@@ -116,7 +117,7 @@ pub struct CutArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist lab heal")]
 pub struct HealArgs {
     #[command(flatten)]
@@ -126,7 +127,7 @@ pub struct HealArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist lab slow w1 --rate 1m")]
 pub struct SlowArgs {
     /// Maximum rate at which a machine sends, in bytes per second
@@ -147,7 +148,7 @@ pub struct SlowArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist lab kill m1")]
 pub struct KillArgs {
     /// Kill only the daemon; containers keep running
@@ -159,7 +160,7 @@ pub struct KillArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist lab start m1")]
 pub struct NodesArgs {
     #[command(flatten)]

@@ -1,6 +1,6 @@
 //! hoist-args: the commands and flags of the command line, with Docker's names: one file per kind of object.
 //!
-//! What the commands do is in `hoist-cli`. A change there does not compile again what clap derives here.
+//! What the commands do is in `hoist-cli`. A change there does not compile again what is derived here.
 
 #![forbid(unsafe_code)]
 
@@ -28,11 +28,13 @@ pub mod service;
 pub mod stack;
 pub mod swarm;
 pub mod system;
+mod table;
 pub mod volume;
 
 use std::{ffi::OsString, path::PathBuf};
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
+use hoist_macros::Flags;
 
 use daemon::DaemonFlags;
 
@@ -60,7 +62,7 @@ pub struct Cli {
 }
 
 // The flags before the command.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Flags)]
 pub struct Global {
     /// Daemon to connect to: unix://PATH, ssh://USER@HOST or tcp://HOST:PORT [env: HOIST_HOST, DOCKER_HOST]
     #[arg(short = 'H', long, value_name = "HOST")]
@@ -91,6 +93,7 @@ pub struct Global {
     pub config: Option<PathBuf>,
     /// Print the version
     #[arg(short = 'v', long, action = clap::ArgAction::Version)]
+    #[expect(dead_code, reason = "clap prints the version and exits")]
     version: Option<bool>,
 }
 
@@ -429,7 +432,7 @@ top_level! {
     Completion(CompletionArgs),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(
     after_help = "Files that a container without root gives to another user belong to one of your subordinate ids outside.
 This command makes you root over these ids, and over your own files.
@@ -445,13 +448,13 @@ pub struct UnshareArgs {
 }
 
 // Arguments that are passed on unchanged to another command line: the OCI runtime's or Apptainer's.
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 pub struct OciArgs {
     #[arg(value_name = "ARG", trailing_var_arg = true, allow_hyphen_values = true)]
     pub args: Vec<OsString>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist completion bash > /etc/bash_completion.d/hoist")]
 pub struct CompletionArgs {
     #[arg(value_name = "SHELL")]
@@ -459,7 +462,7 @@ pub struct CompletionArgs {
 }
 
 // `--format` for lists.
-#[derive(Debug, Clone, Default, Args)]
+#[derive(Debug, Clone, Default, Flags)]
 pub struct ListFormat {
     /// Output format: table, json, 'table TEMPLATE' or a Go template
     #[arg(long, value_name = "FORMAT")]

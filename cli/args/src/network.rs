@@ -1,6 +1,7 @@
 //! Commands for networks.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use hoist_macros::Flags;
 
 use super::{ListFormat, container::PruneArgs};
 
@@ -26,7 +27,7 @@ pub enum NetworkCommand {
     Rm(RmArgs),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist network connect --alias db backend postgres")]
 pub struct ConnectArgs {
     /// Additional name of the container on the network
@@ -56,7 +57,7 @@ pub struct ConnectArgs {
     pub container: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist network create --subnet 10.9.0.0/24 --internal backend")]
 pub struct CreateArgs {
     /// Let standalone containers attach to the network
@@ -114,7 +115,7 @@ pub struct CreateArgs {
     pub name: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist network disconnect backend postgres")]
 pub struct DisconnectArgs {
     /// Disconnect the container even if it no longer exists
@@ -126,7 +127,7 @@ pub struct DisconnectArgs {
     pub container: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist network inspect -f '{{range .Containers}}{{.Name}} {{end}}' backend")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -139,7 +140,7 @@ pub struct InspectArgs {
     pub networks: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist network ls --filter driver=bridge")]
 pub struct LsArgs {
     /// Filter by a condition, such as driver=bridge, name=TEXT, label=KEY
@@ -155,7 +156,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist network rm backend")]
 pub struct RmArgs {
     /// Ignore networks that do not exist

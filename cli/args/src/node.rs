@@ -1,6 +1,7 @@
 //! Commands for nodes.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use hoist_macros::Flags;
 
 use super::{ListFormat, service::TaskList};
 
@@ -26,14 +27,14 @@ pub enum NodeCommand {
     Update(UpdateArgs),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist node promote worker1")]
 pub struct NamesArgs {
     #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist node inspect --pretty self")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -46,7 +47,7 @@ pub struct InspectArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist node ls --filter role=manager")]
 pub struct LsArgs {
     /// Filter by a condition, such as role=manager, name=TEXT, node.label=KEY
@@ -59,7 +60,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist node ps worker1")]
 pub struct PsArgs {
     #[command(flatten)]
@@ -68,7 +69,7 @@ pub struct PsArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist node rm worker1")]
 pub struct RmArgs {
     /// Remove nodes even if they are up
@@ -78,7 +79,7 @@ pub struct RmArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist node update --availability drain worker1")]
 pub struct UpdateArgs {
     /// Availability of the node: active, pause or drain

@@ -2,7 +2,8 @@
 
 use std::ffi::OsString;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use hoist_macros::Flags;
 
 use super::ListFormat;
 
@@ -34,7 +35,7 @@ pub enum PluginCommand {
     Upgrade(NamedArgs),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist plugin ls")]
 pub struct LsArgs {
     /// Filter by a condition, such as enabled=true
@@ -50,7 +51,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 pub struct InspectArgs {
     /// Output format: json or a Go template
     #[arg(short, long, value_name = "FORMAT")]
@@ -59,13 +60,13 @@ pub struct InspectArgs {
     pub plugins: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 pub struct NamedArgs {
     #[arg(value_name = "PLUGIN")]
     pub plugin: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 pub struct NamesArgs {
     /// Remove plugins even if they are in use
     #[arg(short, long)]
@@ -74,7 +75,7 @@ pub struct NamesArgs {
     pub plugins: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 pub struct SetArgs {
     #[arg(value_name = "PLUGIN")]
     pub plugin: String,
@@ -83,7 +84,7 @@ pub struct SetArgs {
 }
 
 // Ignored, as the command is always refused.
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 pub struct RefusedArgs {
     #[arg(value_name = "ARG", trailing_var_arg = true, allow_hyphen_values = true)]
     pub args: Vec<OsString>,

@@ -1,6 +1,7 @@
 //! Commands for services.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use hoist_macros::Flags;
 
 use super::ListFormat;
 
@@ -33,7 +34,7 @@ pub enum ServiceCommand {
 }
 
 // The flags that `create` and `update` share.
-#[derive(Debug, Clone, Default, Args)]
+#[derive(Debug, Clone, Default, Flags)]
 pub struct SharedFlags {
     /// Exit immediately instead of waiting until the service has converged
     #[arg(short, long)]
@@ -199,7 +200,7 @@ pub struct SharedFlags {
     pub cap_drop: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:
   hoist service create --name web --replicas 3 -p 80:80 nginx
   hoist service create --name migrate --mode replicated-job --restart-condition none app ./migrate")]
@@ -276,7 +277,7 @@ pub struct CreateArgs {
     pub command: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:
   hoist service update --image nginx:2 --update-parallelism 2 web
   hoist service update --secret-rm key --secret-add source=key2,target=key web")]
@@ -407,7 +408,7 @@ pub struct UpdateArgs {
     pub service: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist service inspect --pretty web")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -420,7 +421,7 @@ pub struct InspectArgs {
     pub services: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist service logs -f --tail 20 web")]
 pub struct LogsArgs {
     /// Show the extra attributes given to the log driver
@@ -454,7 +455,7 @@ pub struct LogsArgs {
     pub name: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist service ls --filter mode=global")]
 pub struct LsArgs {
     /// Filter by a condition on id, label, mode or name
@@ -468,7 +469,7 @@ pub struct LsArgs {
 }
 
 // The flags that lists of tasks share.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Flags)]
 pub struct TaskList {
     /// Filter by a condition on desired-state, id, name or node
     #[arg(short, long = "filter", value_name = "KEY=VALUE")]
@@ -486,7 +487,7 @@ pub struct TaskList {
     pub quiet: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist service ps --filter desired-state=running web")]
 pub struct PsArgs {
     #[command(flatten)]
@@ -495,14 +496,14 @@ pub struct PsArgs {
     pub services: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist service rm web")]
 pub struct NamesArgs {
     #[arg(value_name = "SERVICE", required = true)]
     pub services: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist service rollback web")]
 pub struct RollbackArgs {
     /// Exit immediately instead of waiting until the service has converged
@@ -515,7 +516,7 @@ pub struct RollbackArgs {
     pub service: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist service scale web=5 worker=2")]
 pub struct ScaleArgs {
     /// Exit immediately instead of waiting until the services have converged
@@ -525,7 +526,7 @@ pub struct ScaleArgs {
     pub services: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist explain web.1")]
 pub struct ExplainArgs {
     /// Print JSON
@@ -536,7 +537,7 @@ pub struct ExplainArgs {
     pub task: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist service rebalance web")]
 pub struct RebalanceArgs {
     /// Exit immediately instead of waiting until the tasks have moved

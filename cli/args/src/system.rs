@@ -1,6 +1,7 @@
 //! Commands for the daemon as a whole, and for objects of any kind.
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Subcommand, ValueEnum};
+use hoist_macros::Flags;
 
 use super::ListFormat;
 
@@ -24,7 +25,7 @@ pub enum SystemCommand {
     DialStdio,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist system df -v")]
 pub struct DfArgs {
     #[command(flatten)]
@@ -34,7 +35,7 @@ pub struct DfArgs {
     pub verbose: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:
   hoist events --since 10m --until 0s
   hoist events --filter type=container --format '{{.Action}} {{.Actor.Attributes.name}}'")]
@@ -53,7 +54,7 @@ pub struct EventsArgs {
     pub until: Option<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist info -f '{{.CgroupVersion}}'")]
 pub struct InfoArgs {
     /// Output format: json or a Go template
@@ -61,7 +62,7 @@ pub struct InfoArgs {
     pub format: Option<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist version -f '{{.Server.Version}}'")]
 pub struct VersionArgs {
     /// Output format: json or a Go template
@@ -69,7 +70,7 @@ pub struct VersionArgs {
     pub format: Option<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist system prune -a --volumes")]
 pub struct PruneArgs {
     /// Remove all images that no container uses, not only those without a name
@@ -86,7 +87,7 @@ pub struct PruneArgs {
     pub volumes: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:
   hoist inspect web
   hoist inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' web

@@ -1,6 +1,7 @@
 //! Commands for volumes.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use hoist_macros::Flags;
 
 use super::ListFormat;
 
@@ -22,7 +23,7 @@ pub enum VolumeCommand {
     Rm(RmArgs),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:
   hoist volume create data
   hoist volume create -o type=nfs -o o=addr=10.0.0.5,rw -o device=:/srv shared")]
@@ -44,7 +45,7 @@ pub struct CreateArgs {
     pub name: Option<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist volume inspect -f '{{.Mountpoint}}' data")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -54,7 +55,7 @@ pub struct InspectArgs {
     pub volumes: Vec<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist volume ls -q --filter dangling=true")]
 pub struct LsArgs {
     /// Filter by a condition, such as dangling=true, name=TEXT, label=KEY
@@ -67,7 +68,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist volume prune -a")]
 pub struct PruneArgs {
     /// Remove all unused volumes, not only anonymous ones
@@ -81,7 +82,7 @@ pub struct PruneArgs {
     pub force: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist volume rm data")]
 pub struct RmArgs {
     /// Ignore volumes that do not exist

@@ -1,33 +1,25 @@
 //! Selects the function that runs a command. Each command has its own file, in the directory for its kind of object.
 
-pub mod build;
-pub mod checkpoint;
 pub mod completion;
-pub mod compose;
-pub mod container;
 pub mod context;
 pub mod daemon;
 pub mod dashboard;
 pub mod device;
-mod each;
 pub mod file;
 pub mod gpu;
-pub mod image;
 pub mod job;
 pub mod lab;
-pub mod manifest;
-pub mod network;
 pub mod node;
 pub mod plugin;
-mod prompt;
-pub mod registry;
 pub mod service;
 pub mod stack;
 pub mod swarm;
 pub mod system;
-mod unresponsive;
 pub mod unshare;
-pub mod volume;
+
+pub use hoist_cli_compose::{build, compose};
+pub use hoist_cli_engine::{checkpoint, container, image, manifest, network, registry, volume};
+use hoist_cli_engine::{each, prompt};
 
 use super::{
     Context, Outcome,
@@ -75,34 +67,34 @@ pub fn is_for_queue(command: &Command) -> bool {
 pub async fn dispatch(cx: &Context, command: Command) -> Outcome {
     use Command as C;
     match command {
-        C::Up(args) => Box::pin(compose::up(cx, args)).await,
-        C::Down(args) => Box::pin(compose::down(cx, args)).await,
-        C::Watch(args) => Box::pin(compose::watch(cx, args)).await,
-        C::Compose(args) => Box::pin(compose::run(cx, args)).await,
-        C::Container { command } => Box::pin(on_container(cx, command)).await,
+        C::Up(args) => compose::up(cx, args).await,
+        C::Down(args) => compose::down(cx, args).await,
+        C::Watch(args) => compose::watch(cx, args).await,
+        C::Compose(args) => compose::run(cx, args).await,
+        C::Container { command } => on_container(cx, command).await,
         C::Plugin { command } => plugin::run(cx, command).await,
         C::Checkpoint { command } => checkpoint::run(cx, command).await,
-        C::Manifest { command } => Box::pin(manifest::run(cx, command)).await,
-        C::Job { command } => Box::pin(job::run(cx, command)).await,
+        C::Manifest { command } => manifest::run(cx, command).await,
+        C::Job { command } => job::run(cx, command).await,
         C::Gpu { command } => gpu::run(cx, command).await,
         C::Queue(args) => job::queue(cx, args).await,
         C::Usage(args) => job::usage(cx, args).await,
-        C::Sbatch(args) => Box::pin(job::slurm::run(cx, "sbatch", args)).await,
-        C::Srun(args) => Box::pin(job::slurm::run(cx, "srun", args)).await,
-        C::Salloc(args) => Box::pin(job::slurm::run(cx, "salloc", args)).await,
-        C::Squeue(args) => Box::pin(job::slurm::run(cx, "squeue", args)).await,
-        C::Sinfo(args) => Box::pin(job::slurm::run(cx, "sinfo", args)).await,
-        C::Scancel(args) => Box::pin(job::slurm::run(cx, "scancel", args)).await,
-        C::Sacct(args) => Box::pin(job::slurm::run(cx, "sacct", args)).await,
-        C::Sacctmgr(args) => Box::pin(job::slurm::run(cx, "sacctmgr", args)).await,
-        C::Sshare(args) => Box::pin(job::slurm::run(cx, "sshare", args)).await,
-        C::Scontrol(args) => Box::pin(job::slurm::run(cx, "scontrol", args)).await,
-        C::Run(args) => Box::pin(container::run::run(cx, args)).await,
+        C::Sbatch(args) => job::slurm::run(cx, "sbatch", args).await,
+        C::Srun(args) => job::slurm::run(cx, "srun", args).await,
+        C::Salloc(args) => job::slurm::run(cx, "salloc", args).await,
+        C::Squeue(args) => job::slurm::run(cx, "squeue", args).await,
+        C::Sinfo(args) => job::slurm::run(cx, "sinfo", args).await,
+        C::Scancel(args) => job::slurm::run(cx, "scancel", args).await,
+        C::Sacct(args) => job::slurm::run(cx, "sacct", args).await,
+        C::Sacctmgr(args) => job::slurm::run(cx, "sacctmgr", args).await,
+        C::Sshare(args) => job::slurm::run(cx, "sshare", args).await,
+        C::Scontrol(args) => job::slurm::run(cx, "scontrol", args).await,
+        C::Run(args) => container::run::run(cx, args).await,
         C::Create(args) => container::create::run(cx, args).await,
-        C::Exec(args) => Box::pin(container::exec::run(cx, args)).await,
+        C::Exec(args) => container::exec::run(cx, args).await,
         C::Ps(args) => container::ls::run(cx, args).await,
         C::Logs(args) => container::logs::run(cx, args).await,
-        C::Start(args) => Box::pin(container::start::run(cx, args)).await,
+        C::Start(args) => container::start::run(cx, args).await,
         C::Stop(args) => container::stop::run(cx, args).await,
         C::Restart(args) => container::restart::run(cx, args).await,
         C::Kill(args) => container::kill::run(cx, args).await,
@@ -112,7 +104,7 @@ pub async fn dispatch(cx: &Context, command: Command) -> Outcome {
         C::Rm(args) => container::rm::run(cx, args).await,
         C::Rename(args) => container::rename::run(cx, args).await,
         C::Update(args) => container::update::run(cx, args).await,
-        C::Attach(args) => Box::pin(container::attach::run(cx, args)).await,
+        C::Attach(args) => container::attach::run(cx, args).await,
         C::Cp(args) => container::cp::run(cx, args).await,
         C::Diff(args) => container::diff::run(cx, args).await,
         C::Export(args) => container::export::run(cx, args).await,
@@ -122,8 +114,8 @@ pub async fn dispatch(cx: &Context, command: Command) -> Outcome {
         C::Stats(args) => container::stats::run(cx, args).await,
         C::Port(args) => container::port::run(cx, args).await,
         C::Image { command } => on_image(cx, command).await,
-        C::Build(args) => Box::pin(build::run(cx, *args)).await,
-        C::Bake(args) => Box::pin(build::bake(cx, *args)).await,
+        C::Build(args) => build::run(cx, *args).await,
+        C::Bake(args) => build::bake(cx, *args).await,
         C::Builder { command } => on_builder(cx, command).await,
         C::Buildx { command } => on_buildx(cx, command).await,
         C::Images(args) => image::ls::run(cx, args).await,
@@ -144,8 +136,8 @@ pub async fn dispatch(cx: &Context, command: Command) -> Outcome {
         C::Node { command } => on_node(cx, command).await,
         C::Device { command } => on_device(cx, command).await,
         C::System { command } => on_system(cx, command).await,
-        C::Service { command } => Box::pin(on_service(cx, command)).await,
-        C::Stack { command } => Box::pin(on_stack(cx, command)).await,
+        C::Service { command } => on_service(cx, command).await,
+        C::Stack { command } => on_stack(cx, command).await,
         C::Secret { command } => on_secret(cx, command).await,
         C::Config { command } => on_config(cx, command).await,
         C::Explain(args) => service::explain::run(cx, args).await,
@@ -163,6 +155,7 @@ pub async fn dispatch(cx: &Context, command: Command) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_container(cx: &Context, command: ContainerCommand) -> Outcome {
     use ContainerCommand as C;
     match command {
@@ -194,10 +187,11 @@ async fn on_container(cx: &Context, command: ContainerCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_image(cx: &Context, command: ImageCommand) -> Outcome {
     use ImageCommand as C;
     match command {
-        C::Build(args) => Box::pin(build::run(cx, *args)).await,
+        C::Build(args) => build::run(cx, *args).await,
         C::History(args) => image::history::run(cx, args).await,
         C::Import(args) => image::import::run(cx, args).await,
         C::Inspect(args) => image::inspect::run(cx, args).await,
@@ -212,22 +206,24 @@ async fn on_image(cx: &Context, command: ImageCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_builder(cx: &Context, command: BuilderCommand) -> Outcome {
     match command {
-        BuilderCommand::Build(args) => Box::pin(build::run(cx, *args)).await,
+        BuilderCommand::Build(args) => build::run(cx, *args).await,
         BuilderCommand::Prune(args) => build::prune(cx, args).await,
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_buildx(cx: &Context, command: BuildxCommand) -> Outcome {
     use BuildxCommand as C;
     match command {
-        C::Build(args) => Box::pin(build::run(cx, *args)).await,
-        C::Bake(args) => Box::pin(build::bake(cx, *args)).await,
+        C::Build(args) => build::run(cx, *args).await,
+        C::Bake(args) => build::bake(cx, *args).await,
         C::Du(args) => build::du(cx, args).await,
         C::Create(_) => build::refused("create"),
         C::History(_) => build::refused("history"),
-        C::Imagetools { command } => Box::pin(build::imagetools(cx, command)).await,
+        C::Imagetools { command } => build::imagetools(cx, command).await,
         C::Inspect(args) => build::inspect(cx, args).await,
         C::Ls(args) => build::ls(cx, args),
         C::Prune(args) => build::prune(cx, args).await,
@@ -238,6 +234,7 @@ async fn on_buildx(cx: &Context, command: BuildxCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_network(cx: &Context, command: NetworkCommand) -> Outcome {
     use NetworkCommand as C;
     match command {
@@ -251,6 +248,7 @@ async fn on_network(cx: &Context, command: NetworkCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_volume(cx: &Context, command: VolumeCommand) -> Outcome {
     use VolumeCommand as C;
     match command {
@@ -262,6 +260,7 @@ async fn on_volume(cx: &Context, command: VolumeCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_swarm(cx: &Context, command: SwarmCommand) -> Outcome {
     use SwarmCommand as C;
     match command {
@@ -278,6 +277,7 @@ async fn on_swarm(cx: &Context, command: SwarmCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_node(cx: &Context, command: NodeCommand) -> Outcome {
     use NodeCommand as C;
     match command {
@@ -291,6 +291,7 @@ async fn on_node(cx: &Context, command: NodeCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_device(cx: &Context, command: DeviceCommand) -> Outcome {
     use DeviceCommand as C;
     match command {
@@ -303,6 +304,7 @@ async fn on_device(cx: &Context, command: DeviceCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_system(cx: &Context, command: SystemCommand) -> Outcome {
     use SystemCommand as C;
     match command {
@@ -315,6 +317,7 @@ async fn on_system(cx: &Context, command: SystemCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_service(cx: &Context, command: ServiceCommand) -> Outcome {
     use ServiceCommand as C;
     match command {
@@ -331,6 +334,7 @@ async fn on_service(cx: &Context, command: ServiceCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_stack(cx: &Context, command: StackCommand) -> Outcome {
     use StackCommand as C;
     match command {
@@ -343,6 +347,7 @@ async fn on_stack(cx: &Context, command: StackCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_secret(cx: &Context, command: SecretCommand) -> Outcome {
     use SecretCommand as C;
     use file::Kind::Secret as KIND;
@@ -355,6 +360,7 @@ async fn on_secret(cx: &Context, command: SecretCommand) -> Outcome {
     }
 }
 
+#[hoist_toolbox::boxed(local)]
 async fn on_config(cx: &Context, command: ConfigCommand) -> Outcome {
     use ConfigCommand as C;
     use file::Kind::Config as KIND;

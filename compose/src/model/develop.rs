@@ -1,10 +1,11 @@
+use hoist_toolbox::DeserializeFields;
 use serde::{Deserialize, Serialize};
 
 use super::container::Hook;
 use super::{Extensions, is_default};
 
 /// Rules for `watch` (develop.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct Develop {
     /// The rules: which files to watch, and what to do when they change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -35,7 +36,7 @@ pub enum WatchAction {
 }
 
 /// A rule: what to watch, and what to do on changes.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct Watch {
     /// The file or directory that is watched.
     pub path: String,

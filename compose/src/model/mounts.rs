@@ -1,9 +1,10 @@
+use hoist_toolbox::DeserializeFields;
 use serde::{Deserialize, Serialize};
 
 use super::{ByteSize, Extensions, FileMode, Map, is_default};
 
 /// A secret or a config mounted as a file.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct FileMount {
     /// The key in the project's `secrets` or `configs`.
     #[serde(default)]
@@ -64,7 +65,7 @@ pub enum MountKind {
 }
 
 /// One mount of a service, in the long syntax.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct Mount {
     #[serde(rename = "type")]
     pub kind: MountKind,
@@ -104,7 +105,7 @@ impl Mount {
 }
 
 /// Options of a bind mount.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 pub struct BindOptions {
     /// SELinux relabelling: `z` (shared) or `Z` (private).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -143,7 +144,7 @@ impl Default for BindOptions {
 }
 
 /// Options of a volume mount.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct VolumeOptions {
     /// Labels of the volume when the mount creates it.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
@@ -159,7 +160,7 @@ pub struct VolumeOptions {
 }
 
 /// Options of a tmpfs mount.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct TmpfsOptions {
     /// The largest size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -172,7 +173,7 @@ pub struct TmpfsOptions {
 }
 
 /// Options of an image mount.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct ImageOptions {
     /// A path in the image to mount instead of its root.
     #[serde(default, skip_serializing_if = "Option::is_none")]

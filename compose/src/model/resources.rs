@@ -1,11 +1,12 @@
 //! Volumes, secrets, configs and models of a project.
 
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::DeserializeFields;
+use serde::Serialize;
 
 use super::{Extensions, Map, is_default};
 
 /// A volume of the project (07-volumes.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct Volume {
     /// The volume's real name: `<project>_<key>` unless given.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -26,7 +27,7 @@ pub struct Volume {
 }
 
 /// A secret of the project (09-secrets.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct Secret {
     /// The real name: `<project>_<key>` unless given.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -59,7 +60,7 @@ pub struct Secret {
 }
 
 /// A config of the project (08-configs.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct Config {
     /// The real name: `<project>_<key>` unless given.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -86,7 +87,7 @@ pub struct Config {
 }
 
 /// An AI model of the project (models.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct Model {
     /// The real name: the key unless given.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -1,5 +1,5 @@
-use hoist_toolbox::{Collect, Order};
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{Collect, DeserializeFields, Order};
+use serde::Serialize;
 
 use super::container::{
     BlkioConfig, CredentialSpec, Dependency, DeviceMapping, EnvFile, ExtraHosts, Healthcheck, Hook, Logging, PreStart,
@@ -14,7 +14,7 @@ use super::{
 ///
 /// `None` and empty values mean that the file does not set them, so that the default of the image or the engine
 /// applies. Numbers are in the units of the specification.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct Service {
     /// The key under `services`; not printed, as it is that key.
     #[serde(skip)]

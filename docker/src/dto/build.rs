@@ -9,11 +9,11 @@ use hoist_build::{
     },
 };
 use hoist_proto::spec::{Resources, Ulimit};
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{DeserializeFields, SortedMap};
 use serde::{Deserialize, Serialize};
 
 /// The body of `POST /hoist/v1/build`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct BuildOrder {
     pub dockerfile: String,
@@ -92,7 +92,7 @@ pub enum OutputOrder {
 }
 
 /// The response to `POST /hoist/v1/build/contexts`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, DeserializeFields)]
 pub struct ContextAnswer {
     pub id: String,
     /// The files to send, as indices of the manifest. If there are none, the context is complete.
@@ -125,7 +125,7 @@ pub enum BuildLine {
 }
 
 /// The body of `POST /hoist/v1/build/{id}/login`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct LoginAnswer {
     /// The credentials in the format of `X-Registry-Auth`; `None` means anonymous access.
@@ -133,7 +133,7 @@ pub struct LoginAnswer {
 }
 
 /// The reason why a build failed, in parts that a client can format.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct BuildFailure {
     pub message: String,

@@ -1,13 +1,13 @@
 //! `ContainerConfig`: the part of a container's settings that does not depend on the host.
 
 pub use hoist_image::HealthConfig;
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 use super::{Empty, endpoint::NetworkingConfig, host_config::HostConfig, is_false, words};
 
 /// `ContainerConfig`, and with the last two fields the body of `POST /containers/create`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Config {
     pub hostname: String,

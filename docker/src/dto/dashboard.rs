@@ -1,9 +1,10 @@
 //! The dashboard, which exists only in Hoist's own API.
 
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::DeserializeFields;
+use serde::Serialize;
 
 /// The body of `POST /hoist/v1/dashboard`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Open {
     /// The port of 127.0.0.1 to listen on; `None` is any free one, or the one that is in use already.
@@ -16,7 +17,7 @@ pub struct Open {
 }
 
 /// The response to it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Opened {
     /// For this machine, an address that signs in one browser once, and expires soon. For other machines, the page that
@@ -27,7 +28,7 @@ pub struct Opened {
 }
 
 /// A person who signs in with a password, from another machine.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct User {
     pub name: String,

@@ -1,9 +1,10 @@
 //! Devices, which exist only in Hoist's own API.
 
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::DeserializeFields;
+use serde::Serialize;
 
 /// The response to `GET /hoist/v1/devices`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Devices {
     /// Each device as JSON, of which commands read only the fields that they show.

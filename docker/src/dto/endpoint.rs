@@ -1,12 +1,12 @@
 //! A container's connections to networks, and its ports.
 
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 /// `PortMap`: where ports such as `80/tcp` are published. `null` means that the port is only exposed.
 pub type PortMap = SortedMap<String, Option<Vec<PortBinding>>>;
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortBinding {
     pub host_ip: String,
@@ -14,14 +14,14 @@ pub struct PortBinding {
 }
 
 /// `NetworkingConfig`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkingConfig {
     pub endpoints_config: SortedMap<String, EndpointSettings>,
 }
 
 /// `EndpointSettings`: first what was requested, then the addresses that were assigned.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointSettings {
     #[serde(rename = "IPAMConfig")]
@@ -50,7 +50,7 @@ pub struct EndpointSettings {
     pub dns_names: Option<Vec<String>>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointIpamConfig {
     #[serde(rename = "IPv4Address", skip_serializing_if = "String::is_empty")]

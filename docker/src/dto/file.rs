@@ -1,12 +1,12 @@
 //! Secrets and configs, which have the same shape.
 
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 use super::service::{Driver, Version};
 
 /// `Secret`, `Config`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct File {
     #[serde(rename = "ID")]
@@ -18,7 +18,7 @@ pub struct File {
 }
 
 /// `SecretSpec`, `ConfigSpec`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FileSpec {
     pub name: String,
@@ -34,7 +34,7 @@ pub struct FileSpec {
 }
 
 /// The answer of `POST /secrets/create` and `POST /configs/create`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Created {
     #[serde(rename = "ID")]
@@ -42,7 +42,7 @@ pub struct Created {
 }
 
 /// The body of `POST /hoist/v1/secrets/{id}/rotate` and `POST /hoist/v1/configs/{id}/rotate`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Rotate {
     /// Base64.
@@ -50,7 +50,7 @@ pub struct Rotate {
 }
 
 /// The response: the new secret or config, and the services that now use it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Rotated {
     #[serde(rename = "ID")]

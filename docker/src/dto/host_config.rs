@@ -1,13 +1,13 @@
 //! `HostConfig`, with its `Resources`: the part of a container's settings that depends on the host.
 
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 use super::{endpoint::PortMap, mount::Mount};
 
 /// `HostConfig`. It is also the body of an update, of which only the resources and the restart policy are read. `None`
 /// in a list is Docker's `null`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HostConfig {
     pub binds: Option<Vec<String>>,
@@ -100,7 +100,7 @@ pub struct HostConfig {
     pub init: Option<bool>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LogConfig {
     #[serde(rename = "Type")]
@@ -108,28 +108,28 @@ pub struct LogConfig {
     pub config: SortedMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RestartPolicy {
     pub name: String,
     pub maximum_retry_count: i64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WeightDevice {
     pub path: String,
     pub weight: u16,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ThrottleDevice {
     pub path: String,
     pub rate: u64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceMapping {
     pub path_on_host: String,
@@ -137,7 +137,7 @@ pub struct DeviceMapping {
     pub cgroup_permissions: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceRequest {
     pub driver: String,
@@ -148,7 +148,7 @@ pub struct DeviceRequest {
     pub options: SortedMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Ulimit {
     pub name: String,

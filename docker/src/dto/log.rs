@@ -1,11 +1,12 @@
 //! Lines found in the logs of containers, which exist only in Hoist's own API.
 
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::DeserializeFields;
+use serde::Serialize;
 
 use super::is_false;
 
 /// The response to `GET /hoist/v1/logs`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Found {
     /// The newest first.
@@ -20,7 +21,7 @@ pub struct Found {
 }
 
 /// One line of a log.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Line {
     /// RFC 3339.

@@ -27,10 +27,11 @@ pub mod system;
 pub mod task;
 pub mod volume;
 
+use hoist_toolbox::DeserializeFields;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// `{}`, the value in maps that represent sets.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Empty {}
 
 /// Parses a list of strings or a single string, as `Cmd`, `Entrypoint` and `Shell` can be either.

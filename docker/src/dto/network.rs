@@ -1,12 +1,12 @@
 //! Networks.
 
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 use super::endpoint::EndpointSettings;
 
 /// `Network`, as listed and inspected.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Network {
     pub name: String,
@@ -36,13 +36,13 @@ fn always() -> bool {
     true
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConfigFrom {
     pub network: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Ipam {
     pub driver: String,
@@ -50,7 +50,7 @@ pub struct Ipam {
     pub config: Vec<IpamConfig>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IpamConfig {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -63,7 +63,7 @@ pub struct IpamConfig {
     pub auxiliary: SortedMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkContainer {
     pub name: String,
@@ -77,7 +77,7 @@ pub struct NetworkContainer {
 }
 
 /// The body of `POST /networks/create`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Create {
     pub name: String,
@@ -99,7 +99,7 @@ pub struct Create {
     pub labels: SortedMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Created {
     pub id: String,
@@ -107,7 +107,7 @@ pub struct Created {
 }
 
 /// The body of `POST /networks/{id}/connect`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Connect {
     pub container: String,
@@ -115,14 +115,14 @@ pub struct Connect {
 }
 
 /// The body of `POST /networks/{id}/disconnect`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Disconnect {
     pub container: String,
     pub force: bool,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Pruned {
     pub networks_deleted: Option<Vec<String>>,

@@ -1,9 +1,10 @@
 //! Plugins.
 
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::DeserializeFields;
+use serde::Serialize;
 
 /// `Plugin`, with only the fields that lists show.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Plugin {
     pub id: String,
@@ -13,7 +14,7 @@ pub struct Plugin {
     pub config: PluginConfig,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PluginConfig {
     pub description: String,

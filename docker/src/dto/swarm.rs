@@ -1,13 +1,12 @@
 //! The cluster and its nodes, as Docker's API reads them.
 
-use hoist_toolbox::SortedMap;
-use serde::Deserialize;
+use hoist_toolbox::{DeserializeFields, SortedMap};
 
 /// The header with the key that encrypts a snapshot. It is sent only over the socket, or between nodes.
 pub const SNAPSHOT_KEY: &str = "hoist-snapshot-key";
 
 /// `POST /swarm/init`
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Init {
     pub listen_addr: String,
@@ -23,7 +22,7 @@ pub struct Init {
 }
 
 /// `POST /swarm/join`
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Join {
     pub listen_addr: String,
@@ -35,13 +34,13 @@ pub struct Join {
 }
 
 /// `POST /swarm/unlock`
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Unlock {
     pub unlock_key: String,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SwarmSpec {
     pub name: String,
@@ -55,13 +54,13 @@ pub struct SwarmSpec {
     pub task_defaults: Option<TaskDefaults>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Orchestration {
     pub task_history_retention_limit: Option<i64>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Raft {
     pub snapshot_interval: Option<u64>,
@@ -71,14 +70,14 @@ pub struct Raft {
     pub heartbeat_tick: i64,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Dispatcher {
     /// Nanoseconds.
     pub heartbeat_period: Option<i64>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CaConfig {
     /// Nanoseconds.
@@ -92,20 +91,20 @@ pub struct CaConfig {
     pub force_rotate: u64,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EncryptionConfig {
     pub auto_lock_managers: bool,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskDefaults {
     pub log_driver: Option<serde_json::Value>,
 }
 
 /// `POST /nodes/{id}/update`
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeSpec {
     pub name: String,

@@ -1,11 +1,11 @@
 //! Tasks.
 
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 use super::service::{PortConfig, TaskSpec, Version};
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Task {
     #[serde(rename = "ID")]
@@ -39,7 +39,7 @@ fn is_global(slot: &u32) -> bool {
     *slot == 0
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskStatus {
     pub timestamp: String,
@@ -53,7 +53,7 @@ pub struct TaskStatus {
     pub port_status: PortStatus,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerStatus {
     #[serde(rename = "ContainerID")]
@@ -63,7 +63,7 @@ pub struct ContainerStatus {
     pub exit_code: i32,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]

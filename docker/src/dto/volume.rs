@@ -1,10 +1,10 @@
 //! Volumes.
 
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 /// `Volume`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Volume {
     pub created_at: String,
@@ -19,14 +19,14 @@ pub struct Volume {
     pub usage_data: Option<UsageData>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UsageData {
     pub ref_count: i64,
     pub size: i64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeList {
     pub volumes: Vec<Volume>,
@@ -34,7 +34,7 @@ pub struct VolumeList {
 }
 
 /// The body of `POST /volumes/create`.
-#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Create {
     pub name: String,
@@ -44,7 +44,7 @@ pub struct Create {
     pub cluster_volume_spec: Option<serde_json::Value>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Pruned {
     pub volumes_deleted: Option<Vec<String>>,

@@ -1,19 +1,19 @@
 //! The past usage of accounts. It counts less over time: half as much after each half-life.
 
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 use crate::Millis;
 
 /// The user and the project that a job belongs to.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializeFields)]
 pub struct Account {
     pub user: String,
     pub project: Option<String>,
 }
 
 /// A usage that counts less over time.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct Usage {
     /// In device milliseconds, as of `at`. Jobs without devices count their processors, with a lower weight.
     pub amount: f64,

@@ -11,7 +11,7 @@ use hoist_proto::spec::{
 };
 use hoist_proto::{clock::Timestamp, id::JobId, protocol::Protocol};
 use hoist_store::{Tables, Tx, Wake};
-use hoist_toolbox::{Collect, Order};
+use hoist_toolbox::{Collect, DeserializeFields, Order};
 
 pub(super) use confine::confine;
 
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The progress of a job's start.
-#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Started {
     pub state: JobState,

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use hoist_proto::protocol::Protocol;
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::{Collect, DeserializeFields, json};
 use serde::{Deserialize, de::Error as _};
 use serde_json::Value;
 
 use crate::{Change, DecodeError, Kind, Object};
 
 /// `Put` has an object; `Remove` has a kind and an id.
-#[derive(Deserialize)]
+#[derive(DeserializeFields)]
 struct First {
     op: Operation,
     object: Option<Object>,

@@ -1,10 +1,10 @@
 //! Jobs that run a Slurm script: the data behind Slurm's variables and commands inside the job.
 
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 /// The facts about a job's script that the queue needs. Everything else is in the container's definition.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct JobBatch {
     /// Number of tasks of the script's steps, spread over all containers; the script itself runs once, in the first
@@ -37,7 +37,7 @@ impl JobBatch {
 }
 
 /// The indices of an array of jobs.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct ArrayBounds {
     pub count: u32,
     pub first: u32,
@@ -62,7 +62,7 @@ impl ArrayBounds {
 }
 
 /// A node as shown to users of the queue.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct QueueNode {
     pub name: String,

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use hoist_toolbox::{Collect, SortedMap};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// A machine of the cluster.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 pub struct Node {
     pub id: NodeId,
     pub meta: Meta,
@@ -64,7 +64,7 @@ impl Node {
 }
 
 /// A manager's membership in raft.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct RaftMember {
     pub id: u64,
     /// Whether the leader could reach it at the last attempt.
@@ -72,7 +72,7 @@ pub struct RaftMember {
 }
 
 /// The settings that users can change on a node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct NodeSpec {
     pub name: Option<String>,
@@ -99,7 +99,7 @@ pub enum Role {
 }
 
 /// A node's machine, as its agent describes it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct NodeDescription {
     pub hostname: String,
@@ -129,7 +129,7 @@ pub struct NodeDescription {
 }
 
 /// A node's certificate, as its agent describes it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct NodeTls {
     /// PEM of the roots that it trusts.
@@ -140,7 +140,7 @@ pub struct NodeTls {
     pub issuer_key: Vec<u8>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct NodeStatus {
     pub state: NodeState,
@@ -163,7 +163,7 @@ pub enum NodeState {
 }
 
 /// A network of the cluster, or of one project.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 pub struct ClusterNetwork {
     pub id: NetworkId,
     pub meta: Meta,
@@ -196,7 +196,7 @@ impl ClusterNetwork {
 }
 
 /// A volume of a project, created on each node that needs it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 pub struct ClusterVolume {
     pub id: VolumeId,
     pub meta: Meta,
@@ -216,7 +216,7 @@ pub struct ClusterVolume {
 }
 
 /// A secret's record. The bytes are encrypted before they reach a disk.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Secret {
     pub id: SecretId,
     pub meta: Meta,
@@ -236,7 +236,7 @@ impl std::fmt::Debug for Secret {
 }
 
 /// A config's record.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Config {
     pub id: ConfigId,
     pub meta: Meta,
@@ -249,7 +249,7 @@ pub struct Config {
 }
 
 /// A driver by name, with its options.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct DriverChoice {
     pub name: String,
@@ -257,7 +257,7 @@ pub struct DriverChoice {
 }
 
 /// The cluster itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Cluster {
     pub id: ClusterId,
     pub meta: Meta,
@@ -278,7 +278,7 @@ pub struct Cluster {
 }
 
 /// The settings that users can change on the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct ClusterSpec {
     pub labels: SortedMap<String, String>,
@@ -321,7 +321,7 @@ impl Default for ClusterSpec {
 }
 
 /// The certificates by which nodes trust each other, and the secrets with which new ones join.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Pki {
     /// PEM of the root.
     pub root: String,
@@ -338,7 +338,7 @@ pub struct Pki {
 }
 
 /// The next root, which is taking over.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Rotation {
     pub root: String,
     pub key: String,

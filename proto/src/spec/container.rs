@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{DeserializeFields, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use super::{Mount, NetworkAttachment, Resources, RunAs, Ulimit};
 
 /// The full definition of a container. Values that are `None` or empty come from the image or from the daemon's
 /// defaults.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "snake_case")]
 pub struct ContainerSpec {
     /// The name, without a slash; empty lets the engine choose one.
@@ -95,7 +95,7 @@ pub struct ContainerSpec {
 }
 
 /// Settings that Docker's clients store with a container and read again when they inspect it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Noted {
     /// Standard input, output and error: which of them the client attached to.
@@ -122,7 +122,7 @@ pub enum PullPolicy {
 }
 
 /// A command that checks whether a container is healthy.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Healthcheck {
     /// `["NONE"]`, `["CMD", …]` or `["CMD-SHELL", text]`; empty keeps the image's test.
@@ -163,7 +163,7 @@ pub enum NetworkMode {
 }
 
 /// A published port or range.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct PortSpec {
     /// The address on the host; `None` means all of them.
@@ -237,7 +237,7 @@ impl PortSpec {
 }
 
 /// The namespaces that are shared with the host or with another container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Namespaces {
     pub pid: NamespaceMode,
@@ -264,7 +264,7 @@ pub enum NamespaceMode {
 }
 
 /// The privileges of a container's processes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Security {
     pub privileged: bool,
@@ -293,7 +293,7 @@ pub enum SeccompChoice {
 }
 
 /// The destination of a container's output.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Logging {
     /// `None` is the daemon's default, `json-file` with rotation.
@@ -302,7 +302,7 @@ pub struct Logging {
 }
 
 /// A command that runs in the container after its start or before its stop.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Hook {
     pub command: Vec<String>,
@@ -313,7 +313,7 @@ pub struct Hook {
 }
 
 /// A secret or a config that is mounted into the container as a file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct FileMount {
     /// The name of the source in the compose file, for messages.

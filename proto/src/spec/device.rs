@@ -1,10 +1,10 @@
 //! Devices of a node, and their assignment to containers.
 
-use hoist_toolbox::{SortedMap, SortedSet};
+use hoist_toolbox::{DeserializeFields, SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 /// Devices that are interchangeable, except for their facts.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct DeviceKind {
     /// `vendor.com/class`, or a plain word for a counter.
@@ -41,7 +41,7 @@ pub enum DeviceSource {
 }
 
 /// One device.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct NodeDevice {
     /// The unique name under which the device is counted: a UUID if it has one.
@@ -66,7 +66,7 @@ pub struct NodeDevice {
 }
 
 /// The use of a device by a container that is not a task of the cluster.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct LocalHold {
     /// The container's name.
@@ -77,7 +77,7 @@ pub struct LocalHold {
 }
 
 /// Facts about a device; unknown ones are empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct DeviceFacts {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -113,7 +113,7 @@ pub struct DeviceFacts {
 }
 
 /// A device, or a part of it, that is assigned to a container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct AssignedDevice {
     pub kind: String,
@@ -131,7 +131,7 @@ pub struct AssignedDevice {
 }
 
 /// Current measurements of a device; those that are not available are left out.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceFigures {
     /// Percentage of the last sampling period in which the device was busy.
@@ -161,7 +161,7 @@ pub struct DeviceFigures {
 }
 
 /// A process that uses a device.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceProcess {
     /// The process ID on the host, not in a container.
@@ -173,7 +173,7 @@ pub struct DeviceProcess {
 }
 
 /// Use of assigned devices, since they were assigned or since the node's daemon started.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceUse {
     /// Measured device time; a share of a device counts as that fraction.

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use hoist_toolbox::{Collect, SortedMap};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use super::{ContainerSpec, DeviceRequest, DeviceUse, JobBatch, Meta, RegistryAut
 use crate::id::{ClusterId, JobId, NodeId, ServiceId};
 
 /// One job. An array consists of several jobs, each with a different [`ArrayIndex`].
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 pub struct Job {
     pub id: JobId,
     pub meta: Meta,
@@ -42,7 +42,7 @@ impl Job {
 }
 
 /// A job's index in its array.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct ArrayIndex {
     pub index: u32,
     /// Maximum number of the array's jobs that run at once; 0 means no limit.
@@ -50,7 +50,7 @@ pub struct ArrayIndex {
 }
 
 /// A user's request for a job.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct JobSpec {
     pub name: String,
@@ -105,7 +105,7 @@ pub struct JobSpec {
 }
 
 /// The place of a job's checkpoints.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct JobCheckpoint {
     /// A directory that the nodes share. `None` is a local directory on each node; the job can then continue only if it
@@ -114,7 +114,7 @@ pub struct JobCheckpoint {
 }
 
 /// A signal that each of a job's tasks receives some time before the time limit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct JobWarning {
     /// `USR1`, `SIGUSR1` or a number.
     pub signal: String,
@@ -122,7 +122,7 @@ pub struct JobWarning {
 }
 
 /// Processors, memory and devices.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct JobResources {
     /// Billionths of a processor.
@@ -161,7 +161,7 @@ pub enum JobLayout {
 }
 
 /// A dependency on another job.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct JobDependency {
     /// The other job's number; in an array, `index` selects one job, otherwise all of them count.
     pub job: u64,
@@ -188,7 +188,7 @@ pub enum JobCondition {
 }
 
 /// The state of a job.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct JobStatus {
     pub state: JobState,
@@ -273,7 +273,7 @@ impl std::fmt::Display for JobState {
 }
 
 /// The queue's rules and the recorded usage. There is one queue per cluster.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 pub struct Queue {
     pub id: ClusterId,
     pub meta: Meta,
@@ -290,7 +290,7 @@ pub struct Queue {
 }
 
 /// A recurring job.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 pub struct Cron {
     pub spec: CronSpec,
     pub user: String,
@@ -309,7 +309,7 @@ pub struct Cron {
 }
 
 /// A schedule, and the job that it creates.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default, deny_unknown_fields)]
 pub struct CronSpec {
     /// Five cron fields, or a word such as `@daily`.
@@ -324,7 +324,7 @@ pub struct CronSpec {
 }
 
 /// The queue's rules, as set by its admins.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 #[serde(default, deny_unknown_fields)]
 pub struct QueueSpec {
     /// The first partition is the default; an empty list means one partition of all nodes.
@@ -378,7 +378,7 @@ impl Default for QueueSpec {
 }
 
 /// A group of nodes with separate rules.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, deny_unknown_fields)]
 pub struct PartitionSpec {
     pub name: String,
@@ -413,7 +413,7 @@ pub enum IdleAction {
 }
 
 /// Fair share and limits of a user or project.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default, deny_unknown_fields)]
 pub struct AccountSpec {
     /// Weight in the fair share; `None` means 1.
@@ -424,7 +424,7 @@ pub struct AccountSpec {
 }
 
 /// Nodes that are reserved for some time.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(deny_unknown_fields)]
 pub struct ReservationSpec {
     pub name: String,
@@ -439,7 +439,7 @@ pub struct ReservationSpec {
 }
 
 /// An account's usage on one day.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct UsageRow {
     /// `2026-11-28`, UTC, of the job's end.
     pub day: String,
@@ -454,7 +454,7 @@ pub struct UsageRow {
 }
 
 /// Usage that counts against an account's fair share.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 pub struct Fading {
     pub user: String,
     pub project: Option<String>,
@@ -464,7 +464,7 @@ pub struct Fading {
 }
 
 /// A job, or an array of jobs, to be submitted.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct JobRequest {
     pub spec: JobSpec,
@@ -476,7 +476,7 @@ pub struct JobRequest {
 }
 
 /// Changes to a job in the queue; `None` leaves a setting as it is.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default, deny_unknown_fields)]
 pub struct JobChange {
     pub priority: Option<i32>,
@@ -502,7 +502,7 @@ impl JobChange {
 }
 
 /// An array of jobs with the same spec, each with an index.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct ArrayRequest {
     pub indices: Vec<u32>,
     /// Maximum number of jobs that run at once; 0 means no limit.
@@ -511,7 +511,7 @@ pub struct ArrayRequest {
 }
 
 /// The result of submitting a job or an array.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Submitted {
     pub number: u64,
     pub jobs: Vec<JobId>,

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 use super::{Meta, Protocol};
 use crate::id::{AttachmentId, NetworkId, NodeId, ServiceId};
@@ -19,7 +19,7 @@ pub fn encrypted(value: &str) -> Option<bool> {
 }
 
 /// A network as a user defines it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct NetworkSpec {
     pub name: String,
@@ -64,7 +64,7 @@ impl Default for NetworkSpec {
 }
 
 /// The source of a network's addresses. With empty `pools`, the daemon chooses a free range.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct IpamSpec {
     /// Empty or `default`.
@@ -73,7 +73,7 @@ pub struct IpamSpec {
     pub pools: Vec<IpamPool>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct IpamPool {
     /// `address/prefix`.
@@ -86,7 +86,7 @@ pub struct IpamPool {
 }
 
 /// A container's requested connection to a network.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct NetworkAttachment {
     /// Name or id of the network.
@@ -109,7 +109,7 @@ pub struct NetworkAttachment {
 }
 
 /// The settings of a network that spans nodes, as assigned by the allocator; the same on every node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct NetworkAllocation {
     /// The network's VXLAN identifier, 24 bits.
     pub vni: u32,
@@ -120,7 +120,7 @@ pub struct NetworkAllocation {
 }
 
 /// The addresses and names of a task or a service on a network that spans nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct NetworkAddresses {
     pub network: NetworkId,
     /// At most one of each family.
@@ -130,7 +130,7 @@ pub struct NetworkAddresses {
 }
 
 /// A container on a network that spans nodes, when it does not belong to a task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Attachment {
     pub id: AttachmentId,
     pub meta: Meta,
@@ -149,7 +149,7 @@ pub struct Attachment {
 
 /// A member of a network that spans nodes, as the network's nodes need to know it: a task, another container, or a
 /// node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct NetworkMember {
     /// A task's id, or a prefixed one for other members; unique on the network.
     pub id: String,
@@ -173,7 +173,7 @@ pub struct NetworkMember {
 }
 
 /// A service's virtual address on a network that spans nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct VirtualService {
     pub service: ServiceId,
     pub network: NetworkId,
@@ -186,7 +186,7 @@ pub struct VirtualService {
 }
 
 /// A port of every node that leads to a port of a service's tasks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializeFields)]
 pub struct MeshPort {
     pub protocol: Protocol,
     pub published: u16,
@@ -194,7 +194,7 @@ pub struct MeshPort {
 }
 
 /// A service's ports on the routing mesh.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct MeshPorts {
     pub network: NetworkId,
     pub ports: Vec<MeshPort>,

@@ -5,7 +5,7 @@
 
 use std::{fmt, time::Duration};
 
-use hoist_toolbox::{Collect, SortedMap};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
 use crate::id::NodeId;
 
 /// The body of `plan`, `up` and `create`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 pub struct UpRequest {
     /// The compose project, as canonical JSON.
     pub project: serde_json::Value,
@@ -56,7 +56,7 @@ impl fmt::Debug for GivenFile {
 }
 
 /// Options of `up`. Every field has the meaning of Compose's flag with that name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct UpOptions {
     /// Services to start, with their dependencies; empty means all.
@@ -93,7 +93,7 @@ pub struct UpOptions {
 }
 
 /// The body of `down`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct DownOptions {
     /// Removes only these services; their networks and volumes stay.
@@ -120,7 +120,7 @@ pub enum ImageRemoval {
 }
 
 /// The body of `stop`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct StopOptions {
     /// Empty means all.
@@ -130,7 +130,7 @@ pub struct StopOptions {
 }
 
 /// The body of `start`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct StartOptions {
     /// Empty means all.
@@ -141,14 +141,14 @@ pub struct StartOptions {
 }
 
 /// The body of `scale`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct ScaleOptions {
     pub scale: SortedMap<String, u32>,
 }
 
 /// The body of `rm`: removes stopped containers of services.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct RmOptions {
     /// Empty means all.
@@ -162,7 +162,7 @@ pub struct RmOptions {
 }
 
 /// The steps that `up` would take, each with its cause.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Plan {
     pub project: String,
@@ -171,7 +171,7 @@ pub struct Plan {
 }
 
 /// One change of one object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct PlanStep {
     pub action: PlanAction,
     pub resource: ResourceKind,
@@ -327,7 +327,7 @@ pub enum ProjectEvent {
 }
 
 /// A running service, and the ports at which it can be reached.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct ServiceReady {
     pub name: String,
     pub tasks: u32,
@@ -335,7 +335,7 @@ pub struct ServiceReady {
 }
 
 /// An entry of `GET /hoist/v1/projects`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct ProjectSummary {
     pub name: String,
@@ -354,7 +354,7 @@ impl ProjectSummary {
 }
 
 /// The response to `GET /hoist/v1/projects/{name}`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 pub struct ProjectDetail {
     pub summary: ProjectSummary,
     pub services: Vec<Service>,

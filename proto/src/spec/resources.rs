@@ -1,10 +1,10 @@
 //! Limits, reservations and devices.
 
-use hoist_toolbox::{Collect, SortedMap};
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
+use serde::Serialize;
 
 /// A container's limits and reservations.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Resources {
     /// Billionths of a CPU.
@@ -47,7 +47,7 @@ pub struct Resources {
     pub reserved_generic: SortedMap<String, u64>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct DeviceMapping {
     pub host: String,
@@ -70,7 +70,7 @@ impl Resources {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct DeviceRequest {
     pub driver: Option<String>,

@@ -1,9 +1,10 @@
 //! The identity of unprivileged users, whose jobs run as themselves.
 
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::DeserializeFields;
+use serde::Serialize;
 
 /// The user and groups of all processes of a container, whatever its image or a later command requests.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct RunAs {
     pub uid: u32,

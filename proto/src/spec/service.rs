@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{DeserializeFields, SortedMap};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use super::{MeshPorts, NetworkAddresses, TaskSpec};
 use crate::id::ServiceId;
 
 /// The metadata of every record in the store.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Meta {
     /// The log index of its last change. An update names the version on which it is based.
@@ -20,7 +20,7 @@ pub struct Meta {
 }
 
 /// A service of the cluster.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 pub struct Service {
     pub id: ServiceId,
     pub meta: Meta,
@@ -39,7 +39,7 @@ pub struct Service {
 }
 
 /// The definition of a service, as a user sets it.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct ServiceSpec {
     /// Unique in the cluster: `project_service` for a compose service.
@@ -64,7 +64,7 @@ pub struct ServiceSpec {
 }
 
 /// The compose file that a service comes from.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct ComposeOrigin {
     pub project: String,
@@ -125,7 +125,7 @@ pub enum Lifecycle {
 }
 
 /// A service that must have reached a certain state before this one starts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Dependency {
     /// The other's [`ServiceSpec::name`].
     pub service: String,
@@ -150,7 +150,7 @@ pub enum DependencyCondition {
 }
 
 /// When the orchestrator replaces a task that ended (`deploy.restart_policy`).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct ServiceRestart {
     pub condition: RestartCondition,
@@ -182,7 +182,7 @@ pub enum RestartCondition {
 }
 
 /// The nodes on which tasks may run, and those that are preferred.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct Placement {
     /// `node.labels.disk==ssd`, …
@@ -283,7 +283,7 @@ impl VolumePolicy {
 }
 
 /// How tasks are replaced.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub struct UpdateConfig {
     /// How many at once; 0 means all.
@@ -335,7 +335,7 @@ pub enum EndpointMode {
 }
 
 /// The progress of an update.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct UpdateStatus {
     pub state: UpdateState,
     pub started: Timestamp,

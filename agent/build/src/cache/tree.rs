@@ -4,8 +4,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use hoist_toolbox::{SortedMap, hex};
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap, hex};
+use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use super::Record;
@@ -55,7 +55,7 @@ impl Drop for Link {
 }
 
 /// A link as it is stored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub(super) struct SavedLink {
     pub key: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]

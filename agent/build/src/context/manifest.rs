@@ -1,12 +1,12 @@
 //! The list of a context's files, small enough to be sent for every build.
 
-use hoist_toolbox::{Collect, Order, SortedMap};
+use hoist_toolbox::{Collect, DeserializeFields, Order, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use super::ContextError;
 
 /// All entries of a context, each directory before its contents.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Manifest {
     pub entries: Vec<Entry>,
 }

@@ -4,7 +4,7 @@
 use std::{cell::RefCell, fmt::Write};
 
 use base64::Engine as _;
-use hoist_toolbox::{Collect, SortedSet, json};
+use hoist_toolbox::{Collect, DeserializeFields, SortedSet, json};
 use serde::Serialize;
 
 use super::{
@@ -37,7 +37,7 @@ impl std::str::FromStr for Question {
 }
 
 /// A description in both forms.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Description {
     pub json: String,
     pub text: String,

@@ -1,8 +1,8 @@
 //! The format of exported caches. The outer part is BuildKit's cache configuration, so that tools that list such caches
 //! show the layers; the steps themselves are in Hoist's own part.
 
-use hoist_toolbox::{Collect, SortedMap, json};
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
+use serde::Serialize;
 
 use crate::{CacheDocument, LayerBlob};
 
@@ -14,7 +14,7 @@ pub(crate) const INLINE: &str = "hoist.cache.v1";
 const VERSION: u32 = 1;
 
 /// An exported cache.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, DeserializeFields)]
 #[serde(default)]
 pub(crate) struct Document {
     pub layers: Vec<Layer>,
@@ -23,7 +23,7 @@ pub(crate) struct Document {
 }
 
 /// A layer; the order is the same as in the manifest.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, DeserializeFields)]
 #[serde(default)]
 pub(crate) struct Layer {
     pub blob: String,
@@ -32,7 +32,7 @@ pub(crate) struct Layer {
     pub annotations: LayerNotes,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, DeserializeFields)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct LayerNotes {
     pub media_type: String,
@@ -42,7 +42,7 @@ pub(crate) struct LayerNotes {
 }
 
 /// Steps by key.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, DeserializeFields)]
 #[serde(default)]
 pub(crate) struct Steps {
     pub version: u32,
@@ -52,7 +52,7 @@ pub(crate) struct Steps {
 }
 
 /// A step.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
 #[serde(default)]
 pub(crate) struct Step {
     /// The key of the step that it is based on.
@@ -114,14 +114,14 @@ pub(crate) fn read(found: CacheDocument) -> Result<Read, String> {
         let diff_ids = document.layers.into_iter().map(|layer| layer.annotations.diff_id);
         return checked(steps, found.layers.into_iter().zip(diff_ids).collect_vec());
     }
-    #[derive(Default, Deserialize)]
+    #[derive(Default, DeserializeFields)]
     #[serde(default)]
     struct Image {
         #[serde(rename = "hoist.cache.v1")]
         cache: Option<Steps>,
         rootfs: RootFs,
     }
-    #[derive(Default, Deserialize)]
+    #[derive(Default, DeserializeFields)]
     #[serde(default)]
     struct RootFs {
         diff_ids: Vec<String>,

@@ -1,14 +1,14 @@
 //! Records who holds which device. This is only kept in memory, as each container's state and each task contains its
 //! own part of it.
 
-use hoist_toolbox::SortedMap;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Serialize;
 
 /// The key of a device in the ledger: its kind and its name.
 pub type Key = (String, String);
 
 /// The part of a device that one holder has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Hold {
     /// A container's id, or a name that another kind of holder chose.
     pub holder: String,

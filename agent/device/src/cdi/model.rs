@@ -1,10 +1,10 @@
 //! The contents of a specification's file. Unknown keys are errors.
 
-use hoist_toolbox::SortedMap;
+use hoist_toolbox::{DeserializeFields, SortedMap};
 use serde::{Deserialize, Serialize};
 
 /// A specification, which is one file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Spec {
     pub cdi_version: String,
@@ -19,7 +19,7 @@ pub struct Spec {
 }
 
 /// One device of a kind.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Device {
     pub name: String,
@@ -67,7 +67,7 @@ impl Edits {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeviceNode {
     /// The path in the container.
@@ -105,7 +105,7 @@ impl DeviceNode {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NetDevice {
     pub host_interface_name: String,
@@ -113,7 +113,7 @@ pub struct NetDevice {
     pub name: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Mount {
     pub host_path: String,
@@ -124,7 +124,7 @@ pub struct Mount {
     pub options: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Hook {
     pub hook_name: String,
@@ -138,7 +138,7 @@ pub struct Hook {
     pub timeout: Option<i64>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct IntelRdt {
     #[serde(default, rename = "closID", skip_serializing_if = "Option::is_none")]

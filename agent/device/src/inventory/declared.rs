@@ -1,6 +1,6 @@
 //! Devices that are declared in the node's settings.
 
-use hoist_toolbox::Collect;
+use hoist_toolbox::{Collect, DeserializeFields};
 use serde::{Deserialize, Serialize};
 
 use super::{Device, Facts, Kind, Source};
@@ -8,7 +8,7 @@ use crate::cdi::{DeviceNode, Edits};
 use crate::{DeviceError, Result};
 
 /// One entry of the setting `devices`. The key is the kind's name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Declared {
     /// A plain counter of this size, without nodes.

@@ -3,13 +3,13 @@
 
 use hoist_proto::spec::{DeviceFigures, DeviceProcess};
 use hoist_proto::unit::parse_bytes;
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::{Collect, DeserializeFields, json};
 use serde::Deserialize;
 
 use crate::Declared;
 
 /// The contents of the file `figures`, in the units that people use.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 struct File {
     /// Percent.
@@ -26,7 +26,7 @@ struct File {
     processes: Vec<Process>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default, deny_unknown_fields)]
 struct Process {
     pid: u32,

@@ -8,8 +8,7 @@ use std::io::{BufReader, Read, Write};
 use std::sync::Arc;
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageConfig, Index, Manifest, Platform, media_type};
-use hoist_toolbox::{Collect, SortedMap, json};
-use serde::Deserialize;
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
@@ -30,7 +29,7 @@ const MAX_FILES: usize = 100_000;
 /// The maximum number of links to follow: links in old archives point directly to files.
 const MAX_HOPS: usize = 8;
 
-#[derive(Deserialize)]
+#[derive(DeserializeFields)]
 #[serde(rename_all = "PascalCase")]
 struct DockerImage {
     config: String,

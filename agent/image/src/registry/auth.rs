@@ -4,9 +4,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hoist_proto::spec::Credentials;
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::{Collect, DeserializeFields, json};
 use reqwest::{RequestBuilder, Response, Url};
-use serde::Deserialize;
 
 use super::answer::{error_text, server_error};
 use super::challenge::Challenge;
@@ -63,7 +62,7 @@ pub(crate) struct Token {
     pub refresh_token: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializeFields)]
 struct TokenAnswer {
     #[serde(default)]
     token: Option<String>,

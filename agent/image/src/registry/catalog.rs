@@ -2,10 +2,9 @@
 
 use hoist_proto::spec::Credentials;
 use hoist_toolbox::json;
-use hoist_toolbox::{UNRESERVED, percent};
+use hoist_toolbox::{DeserializeFields, UNRESERVED, percent};
 use http::{Method, header};
 use reqwest::Url;
-use serde::Deserialize;
 
 use super::auth::Authenticator;
 use super::client::Registries;
@@ -15,7 +14,7 @@ use super::site::{Purpose, Site};
 use crate::error::Error;
 
 /// A result of a registry's search.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
 #[serde(default)]
 pub struct Found {
     /// The repository's name.
@@ -48,7 +47,7 @@ impl Repository {
     }
 
     async fn tags_at(&self, site: &Site, name: &str) -> Result<Vec<String>, Error> {
-        #[derive(Deserialize)]
+        #[derive(DeserializeFields)]
         struct Page {
             #[serde(default)]
             tags: Option<Vec<String>>,
@@ -139,7 +138,7 @@ impl Registries {
         limit: u32,
         auth: Option<Credentials>,
     ) -> Result<Vec<Found>, Error> {
-        #[derive(Deserialize)]
+        #[derive(DeserializeFields)]
         struct Answer {
             #[serde(default)]
             results: Vec<Found>,

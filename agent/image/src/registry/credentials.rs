@@ -8,8 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hoist_oci::or_default;
 use hoist_proto::spec::Credentials;
-use hoist_toolbox::json;
-use serde::Deserialize;
+use hoist_toolbox::{DeserializeFields, json};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::error::Error;
@@ -17,7 +16,7 @@ use crate::error::Error;
 /// The key under which all clients store credentials for docker.io.
 const HUB_KEY: &str = "https://index.docker.io/v1/";
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(rename_all = "camelCase", default)]
 struct ConfigFile {
     #[serde(deserialize_with = "or_default")]
@@ -27,7 +26,7 @@ struct ConfigFile {
     creds_store: Option<String>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(default)]
 struct Entry {
     auth: String,
@@ -37,7 +36,7 @@ struct Entry {
     registrytoken: String,
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializeFields)]
 struct HelperAnswer {
     #[serde(rename = "Username", default)]
     username: String,

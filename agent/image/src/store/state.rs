@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use hoist_oci::{Descriptor, Digest, ImageId};
-use hoist_toolbox::{SortedMap, SortedSet, json};
+use hoist_toolbox::{DeserializeFields, SortedMap, SortedSet, json};
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::durable::{Epoch, write_atomically};
 use crate::error::Error;
@@ -15,7 +15,7 @@ use crate::error::Error;
 const VERSION: u32 = 1;
 
 /// All records.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
 pub(crate) struct State {
     version: u32,
     /// Images by id.
@@ -30,7 +30,7 @@ pub(crate) struct State {
 
 /// An index with images for several platforms, only one of which has the name locally. All its images are recorded;
 /// those without a name are not listed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub(crate) struct IndexRecord {
     /// The index itself.
     pub descriptor: Descriptor,
@@ -47,7 +47,7 @@ pub(crate) struct IndexRecord {
 }
 
 /// An image that belongs to an index.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub(crate) struct IndexMember {
     pub id: ImageId,
     pub manifest: Descriptor,
@@ -56,7 +56,7 @@ pub(crate) struct IndexMember {
 }
 
 /// The record of an image.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub(crate) struct ImageRecord {
     /// The manifest that it was pulled with or created for it, or the one that was last pushed.
     pub manifest: Descriptor,
@@ -80,7 +80,7 @@ pub(crate) struct ImageRecord {
 }
 
 /// The record of an unpacked layer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub(crate) struct LayerRecord {
     /// The name of its directory.
     pub dir: String,

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use hoist_toolbox::Collect;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{Collect, DeserializeFields};
+use serde::Serialize;
 
 use crate::model::{Endpoint, Peer};
 use crate::options::DnsOptions;
@@ -19,7 +19,7 @@ pub(crate) struct Directory {
     rotation: AtomicUsize,
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, DeserializeFields)]
 pub(super) struct State {
     /// By network id.
     zones: HashMap<String, Zone>,
@@ -30,7 +30,7 @@ pub(super) struct State {
     links: HashMap<String, Vec<Link>>,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, DeserializeFields)]
 struct Link {
     network: String,
     /// In lower case, like `name`.
@@ -38,7 +38,7 @@ struct Link {
     name: String,
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, DeserializeFields)]
 struct Zone {
     network_name: String,
     /// In lower case.
@@ -47,7 +47,7 @@ struct Zone {
     addresses: HashMap<IpAddr, String>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 struct Entry {
     container: String,
     addresses: Vec<IpAddr>,

@@ -10,8 +10,8 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use hoist_toolbox::{Collect, SortedMap};
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
+use serde::Serialize;
 
 use super::directory::{Directory, State};
 use super::server::{Scope, Server, Shared};
@@ -26,7 +26,7 @@ use crate::store::Store;
 static RUNNING: Mutex<SortedMap<usize, Arc<Shared>>> = Mutex::new(SortedMap::new());
 
 /// What the daemon knows about names, and the containers that ask for them.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, DeserializeFields)]
 pub struct Names {
     resolv_conf: std::path::PathBuf,
     servers: Vec<std::net::IpAddr>,
@@ -34,7 +34,7 @@ pub struct Names {
     clients: Vec<Client>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, DeserializeFields)]
 struct Client {
     container: String,
     dns: DnsConfig,

@@ -12,7 +12,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use hoist_proto::spec::Protocol;
-use hoist_toolbox::Collect;
+use hoist_toolbox::{Collect, DeserializeFields};
 
 use super::elements::Element;
 use super::expression::{Base, Meta, R0, VERDICT};
@@ -34,7 +34,7 @@ const NEW: u32 = 1 << 3;
 const MACHINES_AT_ONCE: usize = 400;
 
 /// A port of every machine, and the destinations of connections to it.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, DeserializeFields)]
 pub(crate) struct MeshForward {
     pub(crate) protocol: Protocol,
     pub(crate) port: u16,
@@ -110,7 +110,7 @@ pub(super) fn sets() -> [Set<'static>; 6] {
 }
 
 /// Another machine of the mesh.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, DeserializeFields)]
 pub(crate) struct Machine {
     /// Its own address on the mesh's network.
     pub(crate) address: IpAddr,

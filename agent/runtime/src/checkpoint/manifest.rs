@@ -3,14 +3,14 @@
 use std::io;
 use std::path::Path;
 
-use hoist_toolbox::{SortedMap, json};
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, SortedMap, json};
+use serde::Serialize;
 
 const FILE: &str = "hoist-checkpoint.json";
 const VERSION: u32 = 1;
 
 /// The resources that were named to CRIU for a dump.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub(super) struct Manifest {
     pub version: u32,
     /// The inodes of the pipes that were stdin, stdout and stderr.
@@ -25,7 +25,7 @@ pub(super) struct Manifest {
 }
 
 /// A mount whose source is on the host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
 pub(super) struct External {
     pub key: String,
     /// The mount point inside the container.

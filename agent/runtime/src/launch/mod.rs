@@ -3,6 +3,7 @@
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use hoist_toolbox::DeserializeFields;
 use oci_spec::runtime::{Process, Spec};
 
 pub(crate) mod child;
@@ -100,7 +101,7 @@ pub enum Stdio {
 }
 
 /// Size of a terminal in characters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, DeserializeFields)]
 pub struct TerminalSize {
     /// Height.
     pub rows: u16,

@@ -2,17 +2,16 @@
 
 use std::sync::OnceLock;
 
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::{Collect, DeserializeFields, json};
 use oci_spec::runtime::{
     Arch, Capability, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompFilterFlag, LinuxSyscall,
     LinuxSyscallBuilder,
 };
-use serde::Deserialize;
 
 use crate::sys;
 
 /// The profile as published: rules with the conditions under which they apply.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, DeserializeFields)]
 #[serde(rename_all = "camelCase")]
 struct Template {
     default_action: LinuxSeccompAction,
@@ -27,14 +26,14 @@ struct Template {
     syscalls: Vec<Rule>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, DeserializeFields)]
 #[serde(rename_all = "camelCase")]
 struct ArchEntry {
     architecture: Arch,
     sub_architectures: Option<Vec<Arch>>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, DeserializeFields)]
 #[serde(rename_all = "camelCase")]
 struct Rule {
     #[serde(default)]
@@ -51,7 +50,7 @@ struct Rule {
     excludes: Condition,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, DeserializeFields)]
 #[serde(rename_all = "camelCase")]
 struct Condition {
     #[serde(default)]

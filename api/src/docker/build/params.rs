@@ -4,8 +4,8 @@ use axum::http::HeaderMap;
 use base64::Engine as _;
 use hoist_build::CacheLocation;
 use hoist_proto::spec::{Resources, Ulimit};
-use hoist_toolbox::{Collect, SortedMap, json};
-use serde::{Deserialize, de::DeserializeOwned};
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
+use serde::de::DeserializeOwned;
 
 use crate::{
     docker::auth,
@@ -93,7 +93,7 @@ fn resources(query: &Params) -> Result<Resources, ApiError> {
     })
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializeFields)]
 #[serde(rename_all = "PascalCase")]
 struct Limit {
     name: String,

@@ -5,14 +5,13 @@ use axum::{
     http::StatusCode,
 };
 use hoist_engine::CheckpointOptions;
-use hoist_toolbox::Collect;
-use serde::Deserialize;
+use hoist_toolbox::{Collect, DeserializeFields};
 
 use crate::json::Json;
 use crate::{State, body::JsonBody, dto::container::Checkpoint, error::ApiError, params::Params};
 
 /// The request's body.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, DeserializeFields)]
 pub struct Wanted {
     #[serde(rename = "CheckpointID")]
     id: String,

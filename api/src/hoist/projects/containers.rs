@@ -16,8 +16,7 @@ use hoist_proto::{
     label::{self, PROJECT},
     spec::Node,
 };
-use hoist_toolbox::{Collect, SortedMap, SortedSet, json};
-use serde::Deserialize;
+use hoist_toolbox::{Collect, DeserializeFields, SortedMap, SortedSet, json};
 use serde_json::json;
 use tokio_stream::StreamMap;
 use tokio_util::codec::{FramedRead, LinesCodec};
@@ -178,7 +177,7 @@ fn stamp(nanoseconds: i128) -> String {
 
 /// Returns the time of the event in a line.
 fn moment(line: &[u8]) -> Option<i128> {
-    #[derive(Deserialize)]
+    #[derive(DeserializeFields)]
     struct Moment {
         #[serde(rename = "timeNano")]
         nanoseconds: i64,

@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use clap::{ArgAction, Args};
+use clap::ArgAction;
+use hoist_macros::Flags;
 
 use super::PullChoice;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist compose attach web")]
 pub struct AttachArgs {
     pub service: String,
@@ -24,7 +25,7 @@ pub struct AttachArgs {
     pub sig_proxy: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist compose commit web mypage:2")]
 pub struct CommitArgs {
     pub service: String,
@@ -47,7 +48,7 @@ pub struct CommitArgs {
     pub pause: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist compose cp web:/etc/hosts .")]
 pub struct CpArgs {
     /// `SERVICE:PATH` or a local path; `-` reads a tar archive from standard input.
@@ -68,7 +69,7 @@ pub struct CpArgs {
     pub index: Option<u32>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist compose exec web sh")]
 pub struct ExecArgs {
     pub service: String,
@@ -103,7 +104,7 @@ pub struct ExecArgs {
     pub workdir: Option<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist compose export -o web.tar web")]
 pub struct ExportArgs {
     pub service: String,
@@ -115,7 +116,7 @@ pub struct ExportArgs {
     pub output: Option<PathBuf>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist compose run --rm web sh -c 'env | sort'")]
 pub struct RunArgs {
     pub service: String,

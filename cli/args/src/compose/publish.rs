@@ -1,8 +1,9 @@
 //! The flags of `hoist compose publish`.
 
-use clap::{Args, ValueEnum};
+use clap::ValueEnum;
+use hoist_macros::Flags;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(
     after_help = "Example:\n  hoist compose publish registry.example/shop:1\n  hoist compose -f oci://registry.example/shop:1 up"
 )]

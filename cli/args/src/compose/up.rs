@@ -1,9 +1,10 @@
 //! The flags of the commands that create, update and remove a project's containers.
 
-use clap::{Args, ValueEnum};
+use clap::ValueEnum;
+use hoist_macros::Flags;
 use hoist_proto::spec::PullPolicy;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:
   hoist up                               run all services; Ctrl-C stops them
   hoist up -d --wait                     run in the background; return when all are healthy
@@ -75,7 +76,7 @@ pub struct UpArgs {
 }
 
 /// The flags that `up` and `create` share.
-#[derive(Debug, Clone, Default, Args)]
+#[derive(Debug, Clone, Default, Flags)]
 pub struct MakeArgs {
     /// Build images before starting containers.
     #[arg(long, conflicts_with = "no_build")]
@@ -133,7 +134,7 @@ impl PullChoice {
     }
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist compose create --build web")]
 pub struct CreateArgs {
     /// Services [default: all].
@@ -143,7 +144,7 @@ pub struct CreateArgs {
     pub make: MakeArgs,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Examples:\n  hoist down        keep named volumes\n  hoist down -v     remove them too")]
 pub struct DownArgs {
     /// Services to remove [default: all].
@@ -169,7 +170,7 @@ pub enum RmiChoice {
     All,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist compose scale worker=3")]
 pub struct ScaleArgs {
     /// Number of containers for each service.
@@ -180,7 +181,7 @@ pub struct ScaleArgs {
     pub no_deps: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Flags)]
 #[command(after_help = "Example:\n  hoist watch web")]
 pub struct WatchArgs {
     /// Services [default: all].

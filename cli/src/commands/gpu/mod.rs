@@ -15,6 +15,7 @@ use crate::{
     failure::Failure,
 };
 
+#[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, command: GpuCommand) -> Outcome {
     match command {
         GpuCommand::Ls(args) => ls::run(cx, args).await,

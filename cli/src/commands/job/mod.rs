@@ -39,6 +39,7 @@ fn path(name: &str) -> String {
 }
 
 /// Runs a subcommand of `hoist job`.
+#[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, command: JobCommand) -> Outcome {
     use JobCommand as C;
     // A worker forwards requests with this header to a manager, which knows where the job's container is.

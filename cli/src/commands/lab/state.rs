@@ -6,10 +6,10 @@ use std::{
 };
 
 use hoist_network::lab::Lab;
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::{Collect, DeserializeFields, json};
 use hoist_toolbox::{Order, SortedSet};
 use hoist_toolbox::{Replace, instance::instance};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::failure::Failure;
 
@@ -107,7 +107,7 @@ pub struct State {
 }
 
 /// The contents of the file.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, DeserializeFields)]
 pub struct Record {
     version: u32,
     pub subnet: String,
@@ -125,7 +125,7 @@ impl Record {
 }
 
 /// A machine of a lab.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, DeserializeFields)]
 pub struct Node {
     pub name: String,
     pub address: IpAddr,

@@ -6,8 +6,8 @@ mod stages;
 mod tests;
 mod variables;
 
-use hoist_toolbox::Order;
-use serde::{Deserialize, Serialize};
+use hoist_toolbox::{DeserializeFields, Order};
+use serde::Serialize;
 
 use super::{Dockerfile, GlobalScope, IgnoreFile, Plan, Span};
 
@@ -40,7 +40,7 @@ pub const CHECKS: [&str; 21] = [
 const EXPERIMENTAL: [&str; 1] = ["InvalidDefinitionDescription"];
 
 /// One finding.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializeFields)]
 pub struct Warning {
     /// The check's name.
     pub rule: String,

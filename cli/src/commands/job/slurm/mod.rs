@@ -25,6 +25,7 @@ pub const NAMES: [&str; 10] =
 const VERSION: &str = "slurm 24.11.0";
 
 /// Runs one of Slurm's commands.
+#[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, name: &str, args: SlurmArgs) -> Outcome {
     let cx = &Context { client: cx.client.clone().with_header(OF_JOB), ..cx.clone() };
     let words = args.words;

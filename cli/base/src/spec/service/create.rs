@@ -1,0 +1,82 @@
+//! Converts the flags of `service create`.
+
+use hoist_args::service::CreateArgs;
+use hoist_docker::dto::{Empty, service as dto};
+use hoist_toolbox::Collect;
+
+use super::{super::resources::ulimit, Files, parse, shared};
+use crate::spec::{SpecError, Surroundings, env, key_values, mount};
+
+/// Returns the service's definition.
+///
+/// # Errors
+/// [`SpecError`], naming the flag and its value.
+pub fn create(args: &CreateArgs, files: &Files, around: &Surroundings) -> Result<dto::ServiceSpec, SpecError> {
+    let mut spec = dto::ServiceSpec {
+        name: args.name.clone().unwrap_or_default(),
+        labels: key_values("label", &args.labels, '=')?,
+        mode: mode(&args.mode)?,
+        ..dto::ServiceSpec::default()
+    };
+    if args.shared.replicas_max_per_node.is_some()
+        && spec.mode.replicated.is_none()
+        && spec.mode.replicated_job.is_none()
+    {
+        return Err(SpecError::conflict("replicas-max-per-node", "it requires --mode replicated or replicated-job"));
+    }
+    let all = |flag, texts: &[String], parse: fn(&'static str, &str) -> Result<_, SpecError>| {
+        texts.iter().map(|text| parse(flag, text)).try_collect_vec()
+    };
+    let dns = dto::DnsConfig {
+        nameservers: args.dns.clone(),
+        search: args.dns_search.clone(),
+        options: args.dns_option.clone(),
+    };
+    spec.task_template.container_spec = Some(dto::ContainerSpec {
+        image: args.image.clone(),
+        args: args.command.clone(),
+        labels: key_values("container-label", &args.container_labels, '=')?,
+        env: env::variables(&args.env, &args.env_files, around)?,
+        groups: args.group.clone(),
+        mounts: args.mount.iter().map(|text| mount::parse(text, around)).try_collect_vec()?,
+        hosts: args.host.iter().map(|text| parse::host("host", text)).try_collect_vec()?,
+        dns_config: Some(dns).filter(|dns| *dns != dto::DnsConfig::default()),
+        secrets: args.secret.iter().map(|text| files.secret("secret", text)).try_collect_vec()?,
+        configs: args.config.iter().map(|text| files.config("config", text)).try_collect_vec()?,
+        sysctls: key_values("sysctl", &args.sysctl, '=')?,
+        ulimits: args.ulimit.iter().map(|text| ulimit("ulimit", text)).try_collect_vec()?,
+        ..dto::ContainerSpec::default()
+    });
+    spec.task_template.networks = args.network.iter().map(|n| parse::network("network", n)).try_collect_vec()?;
+    spec.task_template.placement = Some(dto::Placement {
+        constraints: args.constraint.clone(),
+        preferences: all("placement-pref", &args.placement_pref, parse::preference)?,
+        ..dto::Placement::default()
+    });
+    let generic = args.generic_resource.iter().map(|text| parse::generic("generic-resource", text));
+    spec.task_template.resources.get_or_insert_default().reservations.get_or_insert_default().generic_resources =
+        generic.try_collect_vec()?;
+    let mut ports = Vec::new();
+    for text in &args.publish {
+        ports.extend(parse::ports("publish", text)?);
+    }
+    spec.endpoint_spec = Some(dto::EndpointSpec { mode: String::new(), ports });
+    shared::apply(&mut spec, &args.shared)?;
+    Ok(spec)
+}
+
+fn mode(text: &str) -> Result<dto::Mode, SpecError> {
+    let mut mode = dto::Mode::default();
+    match text {
+        "replicated" => mode.replicated = Some(dto::Replicated { replicas: Some(1) }),
+        "global" => mode.global = Some(Empty {}),
+        "replicated-job" => {
+            mode.replicated_job = Some(dto::ReplicatedJob { max_concurrent: None, total_completions: Some(1) });
+        }
+        "global-job" => mode.global_job = Some(Empty {}),
+        other => {
+            return Err(SpecError::value("mode", other, "expected replicated, global, replicated-job or global-job"));
+        }
+    }
+    Ok(mode)
+}

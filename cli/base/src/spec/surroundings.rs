@@ -1,0 +1,102 @@
+//! The environment of a command line: variables, files, the working directory and the user.
+
+use std::path::{Path, PathBuf};
+
+use hoist_toolbox::{Collect, SortedMap};
+
+/// The environment of a command line. Tests can replace parts of it.
+#[derive(Debug, Clone, Default)]
+pub struct Surroundings {
+    env: Option<SortedMap<String, String>>,
+    directory: Option<PathBuf>,
+    person: Option<Person>,
+}
+
+/// The calling user.
+#[derive(Debug, Clone, Default)]
+pub struct Person {
+    pub uid: u32,
+    pub gid: u32,
+    /// The supplementary groups.
+    pub groups: Vec<u32>,
+}
+
+impl Surroundings {
+    /// Returns the environment of this process.
+    pub fn real() -> Self {
+        Self::default()
+    }
+
+    /// Returns an environment for tests, with these variables and this directory.
+    pub fn of(env: &[(&str, &str)], directory: &str) -> Self {
+        let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        Self { env: Some(env), directory: Some(directory.into()), person: None }
+    }
+
+    /// Sets the user, for tests.
+    #[cfg(test)]
+    pub fn by(self, person: Person) -> Self {
+        Self { person: Some(person), ..self }
+    }
+
+    /// Returns the value of a variable.
+    pub fn var(&self, name: &str) -> Option<String> {
+        match &self.env {
+            Some(env) => env.get(name).cloned(),
+            None => std::env::var(name).ok(),
+        }
+    }
+
+    /// Returns all variables whose names and values are text.
+    pub fn all(&self) -> SortedMap<String, String> {
+        self.env.clone().unwrap_or_else(|| {
+            let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+                Some((name.into_string().ok()?, value.into_string().ok()?))
+            };
+            std::env::vars_os().filter_map(text).collect()
+        })
+    }
+
+    /// Returns the calling user, as the daemon sees it on its socket.
+    pub fn person(&self) -> Person {
+        self.person.clone().unwrap_or_else(|| {
+            let gid = rustix::process::getgid().as_raw();
+            let groups = rustix::process::getgroups().unwrap_or_default();
+            Person {
+                uid: rustix::process::getuid().as_raw(),
+                gid,
+                groups: groups
+                    .into_iter()
+                    .map(rustix::process::Gid::as_raw)
+                    .filter(|group| *group != gid)
+                    .collect_vec(),
+            }
+        })
+    }
+
+    /// Makes a path absolute without accessing the file system.
+    pub fn absolute(&self, path: &Path) -> PathBuf {
+        let mut whole = match &self.directory {
+            Some(directory) => directory.clone(),
+            None => std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/")),
+        };
+        if path.is_absolute() {
+            whole = PathBuf::from("/");
+        }
+        for part in path.components() {
+            match part {
+                std::path::Component::ParentDir => {
+                    whole.pop();
+                }
+                std::path::Component::Normal(name) => whole.push(name),
+                _ => {}
+            }
+        }
+        whole
+    }
+
+    /// Reads a text file.
+    pub fn read(&self, path: &Path) -> std::io::Result<String> {
+        hoist_toolbox::text_file::read(path)
+    }
+}

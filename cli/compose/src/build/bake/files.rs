@@ -1,0 +1,244 @@
+//! Finds and reads bake files: the given ones, or those with the default names in this directory.
+
+use std::path::{Path, PathBuf};
+
+use hoist_cli_base::{Context, failure::Failure};
+use hoist_compose::model::{Build, Project, Service};
+use hoist_toolbox::{Collect, SortedMap, json};
+use indexmap::IndexMap;
+use serde_json::{Map, Value, json};
+
+use super::{
+    read::{Definitions, Written},
+    target::Target,
+};
+use crate::compose::{args::ProjectArgs, project::load_project};
+
+/// The default file names. All files that exist are read, in this order.
+const USUAL: [&str; 8] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yml",
+    "docker-compose.yaml",
+    "docker-bake.json",
+    "docker-bake.hcl",
+    "docker-bake.override.json",
+    "docker-bake.override.hcl",
+];
+
+/// Reads and evaluates the bake files.
+///
+/// # Errors
+/// Returns an error if a file does not exist or is invalid.
+pub fn load(cx: &Context, named: &[PathBuf], variables: &[String]) -> Result<Definitions, Failure> {
+    let usual = || USUAL.iter().map(PathBuf::from).filter(|path| path.is_file()).collect_vec();
+    let files = if named.is_empty() { usual() } else { named.to_vec() };
+    if files.is_empty() {
+        return Err(Failure::usage("no bake file found in this directory")
+            .hint(format!("use -f FILE, or one of the default names: {}", USUAL.join(", "))));
+    }
+    let (mut texts, mut compose) = (Vec::new(), Vec::new());
+    for path in files {
+        match kind(&path)? {
+            Kind::Compose => compose.push(path),
+            text => texts.push((path, text)),
+        }
+    }
+    let mut ready = None;
+    if !compose.is_empty() {
+        let args = ProjectArgs { files: compose, ..ProjectArgs::default() };
+        ready = Some(targets(&load_project(cx, &args)?)?);
+    }
+    std::thread::scope(|scope| {
+        let work = || evaluate(&texts, ready, variables);
+        let thread = std::thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work)?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+/// Stack size for the evaluation, which recurses as deep as expressions are nested and variables refer to each other.
+const STACK: usize = 512 << 20;
+
+/// Maximum nesting depth of brackets in a file.
+const DEEPEST: usize = 1000;
+
+fn evaluate(
+    texts: &[(PathBuf, Kind)],
+    ready: Option<IndexMap<String, Target>>,
+    variables: &[String],
+) -> Result<Definitions, Failure> {
+    let mut written = Written::default();
+    for (path, kind) in texts {
+        match kind {
+            Kind::Compose => {}
+            Kind::Hcl(text) if depth(text) > DEEPEST => {
+                let message = format!("{}: brackets are nested more than {DEEPEST} deep", path.display());
+                return Err(Failure::new(message));
+            }
+            Kind::Hcl(text) => written.hcl(path, text)?,
+            Kind::Json(text) => written.json(path, text)?,
+        }
+    }
+    if let Some(ready) = ready {
+        written.ready(ready);
+    }
+    let mut given = SortedMap::new();
+    for entry in variables {
+        let pair = entry.split_once('=').filter(|(name, _)| !name.is_empty());
+        let (name, value) =
+            pair.ok_or_else(|| Failure::usage(format!("invalid value '{entry}' for '--var': expected NAME=VALUE")))?;
+        if !written.has_variable(name) {
+            return Err(Failure::usage(format!("--var {name}: the files define no such variable")));
+        }
+        given.insert(name, value);
+    }
+    written.evaluate(&|name| given.get(name).map(|value| (*value).to_owned()).or_else(|| std::env::var(name).ok()))
+}
+
+/// Returns the nesting depth of brackets. Those in strings count as well, because strings can contain expressions.
+fn depth(text: &str) -> usize {
+    let (mut open, mut most) = (0_usize, 0);
+    for byte in text.bytes() {
+        match byte {
+            b'(' | b'[' | b'{' => open += 1,
+            b')' | b']' | b'}' => open = open.saturating_sub(1),
+            _ => {}
+        }
+        most = most.max(open);
+    }
+    most
+}
+
+enum Kind {
+    Compose,
+    Hcl(String),
+    Json(String),
+}
+
+fn kind(path: &Path) -> Result<Kind, Failure> {
+    let ending = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    if ["yaml", "yml"].contains(&ending.as_str()) {
+        return Ok(Kind::Compose);
+    }
+    let text = hoist_toolbox::text_file::read(path)?;
+    // Without a known extension, guess the format from the contents.
+    let json = ending == "json" || (ending != "hcl" && text.trim_start().starts_with('{'));
+    Ok(if json { Kind::Json(text) } else { Kind::Hcl(text) })
+}
+
+/// Converts the services with a `build` section to targets.
+pub(super) fn targets(project: &Project) -> Result<IndexMap<String, Target>, Failure> {
+    let mut found = IndexMap::new();
+    for service in project.services.values() {
+        if let Some(build) = &service.build {
+            let name = service.name.replace('.', "_");
+            let target = target(project, service, build).map_err(|failure| Failure {
+                message: format!("service {}: {}", service.name, failure.message),
+                ..failure
+            })?;
+            found.insert(name, target);
+        }
+    }
+    Ok(found)
+}
+
+fn target(project: &Project, service: &Service, build: &Build) -> Result<Target, Failure> {
+    let mut target = Target::default();
+    let mut set = |name: &str, value: Value| match &value {
+        Value::Array(items) if items.is_empty() => Ok(()),
+        Value::Object(map) if map.is_empty() => Ok(()),
+        _ => target.set(name, value),
+    };
+    let text = |text: &Option<String>| text.as_deref().map_or(Value::Null, Value::from);
+    set("context", text(&build.context))?;
+    set("dockerfile", text(&build.dockerfile))?;
+    set("dockerfile-inline", text(&build.dockerfile_inline))?;
+    set("target", text(&build.target))?;
+    set("network", text(&build.network))?;
+    let args = build.args.iter().map(|(name, value)| {
+        let value = value.clone().or_else(|| project.environment.get(name).cloned());
+        (name.clone(), value.map_or(Value::Null, Value::from))
+    });
+    set("args", args.collect::<Map<_, _>>().into())?;
+    let pairs = |pairs: Vec<(&str, &str)>| {
+        pairs.into_iter().map(|(name, value)| (name.to_owned(), Value::from(value))).collect::<Map<_, _>>()
+    };
+    set("labels", pairs(build.labels.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect_vec()).into())?;
+    set("extra-hosts", pairs(build.extra_hosts.pairs().collect_vec()).into())?;
+    let contexts = build.additional_contexts.iter().map(|(name, place)| {
+        let place = match place.strip_prefix("service:") {
+            Some(other) => format!("target:{}", other.replace('.', "_")),
+            None => place.clone(),
+        };
+        (name.clone(), Value::from(place))
+    });
+    set("contexts", contexts.collect::<Map<_, _>>().into())?;
+    let mut tags = vec![project.image_of(service)];
+    tags.extend(build.tags.iter().cloned());
+    set("tags", json!(tags))?;
+    let platforms = match (build.platforms.is_empty(), &service.platform) {
+        (true, Some(platform)) => vec![platform.clone()],
+        _ => build.platforms.clone(),
+    };
+    set("platforms", json!(platforms))?;
+    set("cache-from", json!(build.cache_from))?;
+    set("cache-to", json!(build.cache_to))?;
+    set("entitlements", json!(build.entitlements))?;
+    let ssh: Vec<String> = build
+        .ssh
+        .iter()
+        .map(|(id, path)| if path.is_empty() { id.clone() } else { format!("{id}={path}") })
+        .collect_vec();
+    set("ssh", json!(ssh))?;
+    let ulimits: Vec<String> =
+        build.ulimits.iter().map(|(name, limit)| format!("{name}={}:{}", limit.soft, limit.hard)).collect_vec();
+    set("ulimits", json!(ulimits))?;
+    set("shm-size", build.shm_size.map_or(Value::Null, |size| json!(size.0)))?;
+    if build.no_cache {
+        set("no-cache", Value::Bool(true))?;
+    }
+    if build.pull {
+        set("pull", Value::Bool(true))?;
+    }
+    let mut secrets = Vec::new();
+    for mount in &build.secrets {
+        let secret = project.secrets.get(&mount.source);
+        let id = mount.target.as_deref().unwrap_or(&mount.source).rsplit('/').next().unwrap_or_default();
+        secrets.push(match secret.map(|secret| (&secret.file, &secret.environment)) {
+            Some((Some(file), _)) => format!("id={id},src={}", project.working_dir.join(file).display()),
+            Some((None, Some(variable))) => format!("id={id},env={variable}"),
+            _ => {
+                return Err(Failure::new(format!(
+                    "the build secret {:?} needs a file or environment key",
+                    mount.source
+                )));
+            }
+        });
+    }
+    set("secret", json!(secrets))?;
+    let mut attests = Vec::new();
+    for (kind, value) in [("provenance", &build.provenance), ("sbom", &build.sbom)] {
+        attests.extend(value.as_ref().map(|value| format!("type={kind},{value}")));
+    }
+    set("attest", json!(attests))?;
+    // Settings for which Compose has no key.
+    if let Some(more) = build.extensions.0.get("x-bake") {
+        let more = json::to_value(&more)?;
+        for (name, value) in more.as_object().into_iter().flatten() {
+            let value = match value {
+                // A single element can be written without the list.
+                Value::String(_)
+                    if matches!(
+                        super::target::attribute(name)?.1,
+                        super::target::Kind::List | super::target::Kind::Growing
+                    ) =>
+                {
+                    json!([value])
+                }
+                other => other.clone(),
+            };
+            target.set(name, value)?;
+        }
+    }
+    Ok(target)
+}

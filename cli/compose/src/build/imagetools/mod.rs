@@ -1,0 +1,57 @@
+//! `hoist buildx imagetools`: inspects and combines images in registries, without the daemon.
+
+mod create;
+mod inspect;
+
+pub use create::{Plan, send};
+
+use hoist_args::build::ImagetoolsCommand;
+use hoist_cli_base::{Context, Outcome, failure::Failure};
+use hoist_cli_engine::manifest::{credentials, failed, name};
+use hoist_image::{AnyManifest, Credentials, Descriptor, Options, Reference, Remote, RemoteManifest};
+use hoist_toolbox::SortedMap;
+
+/// Runs an `imagetools` command.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, command: ImagetoolsCommand) -> Outcome {
+    match command {
+        ImagetoolsCommand::Create(args) => create::run(cx, args).await,
+        ImagetoolsCommand::Inspect(args) => inspect::run(cx, args).await,
+    }
+}
+
+/// A client for registries, with the user's credentials.
+pub struct Registries {
+    pub remote: Remote,
+    auth: SortedMap<String, Option<Credentials>>,
+}
+
+impl Registries {
+    pub fn of<'r>(cx: &Context, names: impl Iterator<Item = &'r Reference>, insecure: bool) -> Result<Self, Failure> {
+        let mut options = Options::default();
+        let mut auth = SortedMap::new();
+        for name in names {
+            if insecure {
+                options.insecure_registries.push(name.domain().to_owned());
+            }
+            auth.insert(name.domain().to_owned(), credentials(cx, name)?);
+        }
+        Ok(Self { remote: Remote::new(options), auth })
+    }
+
+    pub fn auth(&self, name: &Reference) -> Option<Credentials> {
+        self.auth.get(name.domain()).cloned().flatten()
+    }
+
+    pub async fn manifest(&self, name: &Reference) -> Result<RemoteManifest, Failure> {
+        self.remote.manifest(name, self.auth(name)).await.map_err(|error| failed(&error))
+    }
+}
+
+/// Returns the images of an index, or a single image itself.
+pub fn parts(found: &RemoteManifest) -> Vec<Descriptor> {
+    match &found.content {
+        AnyManifest::Index(index) => index.manifests.clone(),
+        AnyManifest::Image(_) => vec![found.descriptor.clone()],
+    }
+}

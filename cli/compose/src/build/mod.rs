@@ -1,0 +1,195 @@
+//! `hoist build`: sends the contexts, shows the progress and fetches the results.
+
+mod bake;
+pub mod builders;
+mod context;
+mod destination;
+pub mod imagetools;
+mod login;
+mod options;
+mod output;
+mod screen;
+mod several;
+pub mod storage;
+mod view;
+
+use std::path::PathBuf;
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use hoist_args::build::{BuildArgs, Progress};
+use hoist_build::BuildResult;
+use hoist_cli_base::{Context, Exit, Outcome, client::Host, failure::Failure};
+use hoist_toolbox::{Collect, json};
+
+use options::Call;
+
+pub use bake::{file_of as bake_file_of, run as bake};
+pub use builders::{choose, inspect, ls, refused, version};
+pub use context::{Source, ignore_text};
+pub use destination::Destination;
+pub use imagetools::run as imagetools;
+pub use options::{agent, attestations, cache};
+pub use several::{How, Part, several};
+pub use storage::{du, prune};
+pub use view::View;
+
+use hoist_docker::dto::build::{BuildLine, BuildOrder};
+
+/// A build as requested on the command line or by Compose.
+pub struct Job {
+    pub source: Source,
+    /// The Dockerfile: a path, `-`, or the context's own if `None`.
+    pub file: Option<String>,
+    /// The Dockerfile's text, instead of a file.
+    pub inline: Option<String>,
+    /// Names and locations of additional contexts.
+    pub contexts: Vec<(String, String)>,
+    pub destinations: Vec<Destination>,
+    /// The request to the daemon; contexts, Dockerfile, outputs and credentials are filled in later.
+    pub order: BuildOrder,
+}
+
+/// `hoist build`
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: BuildArgs) -> Outcome {
+    let progress = if args.quiet { Progress::Quiet } else { args.progress };
+    let (call, json) = options::call(&args)?;
+    let (quiet, check) = (args.quiet, call == Call::Check);
+    let (iidfile, metadata_file): (Option<PathBuf>, Option<PathBuf>) =
+        (args.iidfile.clone(), args.metadata_file.clone());
+    let mut job = options::job(args)?;
+    (job.order.check, job.order.call) = (check, if let Call::Ask(question) = call { Some(question) } else { None });
+    let mut view = View::new(cx.printer, progress);
+    let Some(result) = carry_out(cx, job, &mut view).await? else {
+        if let Some(description) = view.called() {
+            match json {
+                true => cx.printer.line(&description.json)?,
+                false => cx.printer.text(&description.text)?,
+            }
+            return Ok(if description.found { Exit::FAILED } else { Exit::OK });
+        }
+        return Ok(if check && view.found_something() { Exit::FAILED } else { Exit::OK });
+    };
+    if let Some(path) = iidfile {
+        fs_err::write(path, result.image.as_deref().unwrap_or_default())?;
+    }
+    if let Some(path) = metadata_file {
+        fs_err::write(path, json::to_string_pretty(&result.metadata)?)?;
+    }
+    if let (true, Some(image)) = (quiet, &result.image) {
+        cx.printer.line(image)?;
+    }
+    Ok(Exit::OK)
+}
+
+/// Sends the contexts, runs the build and fetches the results. Returns `None` when only checks were requested.
+pub async fn carry_out(cx: &Context, job: Job, view: &mut View) -> Result<Option<BuildResult>, Failure> {
+    let ready = prepare(cx, job, view).await?;
+    perform(cx, ready, view).await
+}
+
+/// A build whose contexts have been sent to the daemon.
+struct Ready {
+    order: BuildOrder,
+    destinations: Vec<Destination>,
+    /// The directories to which local caches are written.
+    caches: Vec<PathBuf>,
+    sent: Vec<String>,
+}
+
+/// Sends the contexts and completes the request.
+async fn prepare(cx: &Context, job: Job, view: &mut View) -> Result<Ready, Failure> {
+    let Job { source, file, inline, contexts, destinations, mut order } = job;
+    if !order.ssh.is_empty() && !matches!(cx.client.host(), Host::Unix(_)) {
+        return Err(Failure::usage(
+            "--ssh requires the daemon on this machine: the agent's socket cannot be forwarded over the network",
+        ));
+    }
+    let mut sent = Vec::new();
+    let sending = async {
+        context::send_all(cx, source, file, inline, contexts, &mut order, &mut sent, view).await?;
+        context::send_caches(cx, &mut order, &mut sent, view).await?;
+        let caches = output::caches(&order.cache_to)?;
+        order.outputs = destinations.iter().map(|destination| destination.order.clone()).collect_vec();
+        order.answers_logins = true;
+        Ok(caches)
+    };
+    match sending.await {
+        Ok(caches) => Ok(Ready { order, destinations, caches, sent }),
+        Err(failure) => {
+            forget(cx, sent).await;
+            Err(failure)
+        }
+    }
+}
+
+async fn forget(cx: &Context, sent: Vec<String>) {
+    for id in sent {
+        // Errors do not matter: the daemon removes unused contexts after a while anyway.
+        let _ = cx.client.delete(format!("/hoist/v1/build/contexts/{id}")).done().await;
+    }
+}
+
+/// Runs the build and fetches the results.
+async fn perform(cx: &Context, ready: Ready, view: &mut View) -> Result<Option<BuildResult>, Failure> {
+    let Ready { order, destinations, caches, sent } = ready;
+    let outcome = async {
+        view.dockerfile(&order.dockerfile_name, &order.dockerfile);
+        let (check, asked) = (order.check, order.call.is_some());
+        let mut lines = cx.client.post("/hoist/v1/build").json(&order)?.lines().await?;
+        let mut results = None;
+        let mut built = None;
+        let mut ticks = tokio::time::interval(std::time::Duration::from_millis(100));
+        // A credential helper may take a while, and other steps continue meanwhile.
+        let mut logins = FuturesUnordered::new();
+        loop {
+            let line = tokio::select! {
+                line = lines.next::<BuildLine>() => line?,
+                Some(answered) = logins.next() => {
+                    let warning: Option<String> = answered?;
+                    if let Some(warning) = warning {
+                        view.warn(&warning);
+                    }
+                    continue;
+                }
+                _ = ticks.tick() => {
+                    view.tick();
+                    continue;
+                }
+            };
+            match line {
+                None => break,
+                Some(BuildLine::Id(id)) => results = Some(id),
+                Some(BuildLine::Login { id, registry }) => logins.push(login::answer(cx, id, registry)),
+                Some(BuildLine::Event(event)) => view.event(event),
+                Some(BuildLine::Checks { warnings, .. }) => view.checks(warnings),
+                Some(BuildLine::Called(description)) => view.answered(description),
+                Some(BuildLine::Error(failure)) => return Err(view.failed(failure)),
+                Some(BuildLine::Result(result)) => built = Some(*result),
+            }
+        }
+        if !asked {
+            view.finish(check);
+        }
+        let Some(result) = built else {
+            return match check || asked {
+                true => Ok(None),
+                false => Err(Failure::new("the daemon finished the build without a result")),
+            };
+        };
+        if let Some(id) = results {
+            let fetched = async {
+                output::fetch_all(cx, &id, &destinations).await?;
+                output::fetch_caches(cx, &id, destinations.len(), &caches).await
+            };
+            let fetched = fetched.await;
+            let dropped = cx.client.delete(format!("/hoist/v1/build/{id}")).done().await;
+            fetched?;
+            dropped?;
+        }
+        Ok(Some(result))
+    }
+    .await;
+    forget(cx, sent).await;
+    outcome
+}

@@ -1,0 +1,207 @@
+//! Runs a project in the foreground: shows its output, and handles Ctrl-C and containers that stop.
+
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::{Request, path_segment},
+    failure::Failure,
+};
+use hoist_cli_engine::unresponsive::Stop;
+use hoist_compose::model::{DependencyCondition, Project};
+use hoist_proto::spec::StopOptions;
+use hoist_toolbox::{Collect, SortedMap, SortedSet};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use super::{
+    args::ProjectArgs,
+    containers::{self, Container, Which},
+    follow, lifecycle,
+    live::{Choice, End, Live},
+    log_view::{LogView, Style},
+    output::Span,
+};
+
+/// The exit code of an interrupted command, as in a shell.
+pub const INTERRUPTED: i64 = 130;
+
+/// Options for running a project in the foreground.
+#[derive(Debug)]
+pub struct Attached {
+    /// The services whose output is shown.
+    pub services: Vec<String>,
+    /// When `up` began, by the daemon's clock. Output from before is not shown.
+    pub began: String,
+    /// Containers that `up` has started; some may have ended already.
+    pub started: SortedSet<String>,
+    pub abort_on_exit: bool,
+    pub abort_on_failure: bool,
+    pub exit_code_from: Option<String>,
+    pub timeout: Option<u64>,
+    pub timestamps: bool,
+    pub prefix: bool,
+    pub colour: bool,
+}
+
+impl Attached {
+    /// Returns whether the whole project stops because this container has stopped.
+    fn is_stopped_by(&self, project: &Project, end: &End) -> bool {
+        if self.exit_code_from.as_ref() == Some(&end.service) {
+            return true;
+        }
+        // Services that others wait for are expected to finish.
+        let is_awaited = || {
+            let mut dependencies = project.services.values().filter_map(|service| service.depends_on.get(&end.service));
+            dependencies.any(|how| how.condition == DependencyCondition::ServiceCompletedSuccessfully)
+        };
+        match end.code {
+            0 => self.stops_on_exit() && !is_awaited(),
+            _ => self.stops_on_exit() || self.abort_on_failure,
+        }
+    }
+
+    /// Returns whether the project stops even if a container exits without an error.
+    fn stops_on_exit(&self) -> bool {
+        self.abort_on_exit || (self.exit_code_from.is_some() && !self.abort_on_failure)
+    }
+}
+
+/// Signals that end a command.
+pub struct Signals {
+    interrupts: Signal,
+    terminations: Signal,
+}
+
+impl Signals {
+    /// Starts catching the signals, which then no longer end the program.
+    pub fn catch() -> std::io::Result<Self> {
+        Ok(Self { interrupts: signal(SignalKind::interrupt())?, terminations: signal(SignalKind::terminate())? })
+    }
+
+    pub async fn next(&mut self) {
+        tokio::select! {
+            _ = self.interrupts.recv() => {}
+            _ = self.terminations.recv() => {}
+        }
+    }
+}
+
+/// Shows the project's output until all containers have stopped. Stops the project on a signal, or if a container's
+/// exit requires it.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(
+    context: &Context,
+    args: &ProjectArgs,
+    project: &Project,
+    how: Attached,
+    mut signals: Signals,
+) -> Outcome {
+    let view = LogView::new(context.printer, Style { prefix: how.prefix, colour: how.colour });
+    let span = Span { follow: true, timestamps: how.timestamps, since: Some(how.began.clone()), ..Span::default() };
+    let choice = Choice {
+        followed: Box::new(|container: &Container| project.services.contains_key(container.service())),
+        shown: Box::new(|container: &Container| how.services.iter().any(|service| service == container.service())),
+        strict: false,
+    };
+    let (mut live, present) = Live::open(context, &project.name, (view, span), choice, how.began.clone()).await?;
+    for container in present {
+        let is_old = !container.is_running() && !how.started.contains(&container.id);
+        live.add(container, is_old);
+    }
+    let mut codes: SortedMap<String, i64> = SortedMap::new();
+    let code = loop {
+        tokio::select! {
+            end = live.next() => {
+                let Some(end) = end? else { return Ok(Exit::OK) };
+                report(context, &end);
+                let stops = how.is_stopped_by(project, &end);
+                codes.insert(end.service, end.code);
+                if stops {
+                    context.printer.say("Aborting, as a container has stopped");
+                    break Some(end.code);
+                }
+            }
+            () = signals.next() => {
+                context.printer.say("\nStopping; press Ctrl+C again to kill");
+                break None;
+            }
+        }
+    };
+    stop(context, args, project, how.timeout, &mut live, &mut signals).await?;
+    match (code, &how.exit_code_from) {
+        (None, _) => Ok(Exit::OK),
+        (Some(_), Some(service)) => Ok(Exit::container(exit_code(context, project, service, &codes).await?)),
+        (Some(code), None) => Ok(Exit::container(code)),
+    }
+}
+
+fn report(context: &Context, end: &End) {
+    context.printer.say(format!("{} exited with code {}", end.name, end.code));
+}
+
+/// Stops a project that was interrupted while it started.
+#[hoist_toolbox::boxed(local)]
+pub async fn stop_again(context: &Context, args: &ProjectArgs, project: &Project, timeout: Option<u64>) -> Outcome {
+    follow::follow(context, args, "stop", stop_request(context, project, timeout)?).await?;
+    Ok(Exit::container(INTERRUPTED))
+}
+
+/// Stops the project while showing its remaining output. A second signal kills the containers.
+async fn stop(
+    context: &Context,
+    args: &ProjectArgs,
+    project: &Project,
+    timeout: Option<u64>,
+    live: &mut Live<'_>,
+    signals: &mut Signals,
+) -> Result<(), Failure> {
+    let begun = Stop::begin();
+    let stopping = follow::follow(context, args, "stop", stop_request(context, project, timeout)?);
+    tokio::pin!(stopping);
+    let mut runs = true;
+    loop {
+        tokio::select! {
+            ended = &mut stopping => {
+                ended?;
+                break;
+            }
+            end = live.next(), if runs => match end? {
+                Some(end) => report(context, &end),
+                None => runs = false,
+            },
+            () = signals.next() => {
+                context.printer.say("Killing");
+                lifecycle::signal_all(context, &project.name, &[], "SIGKILL").await?;
+            }
+        }
+    }
+    // Show the remaining output.
+    live.finish().await?;
+    begun.explain_project(context, &project.name).await;
+    Ok(())
+}
+
+fn stop_request<'a>(context: &'a Context, project: &Project, timeout: Option<u64>) -> Result<Request<'a>, Failure> {
+    let options = StopOptions {
+        services: project.services.keys().cloned().collect_vec(),
+        timeout: timeout.map(std::time::Duration::from_secs),
+    };
+    let path = format!("/hoist/v1/projects/{}/stop", path_segment(&project.name));
+    Ok(context.client.post(path).json(&options)?)
+}
+
+/// Returns the exit code of a service's container, after all containers have stopped.
+async fn exit_code(
+    context: &Context,
+    project: &Project,
+    service: &str,
+    seen: &SortedMap<String, i64>,
+) -> Result<i64, Failure> {
+    if let Some(code) = seen.get(service) {
+        return Ok(*code);
+    }
+    let services = [service.to_owned()];
+    let found = containers::list(context, &project.name, &services, Which::All).await?;
+    found
+        .first()
+        .and_then(|container| container.exit_code)
+        .ok_or_else(|| Failure::new(format!("service {service:?} has no container that has exited")))
+}

@@ -1,0 +1,68 @@
+//! Finds the containers of a project by Compose's labels.
+
+use hoist_cli_base::{Context, client::path_segment, failure::Failure};
+use hoist_docker::dto::container::OfProject;
+use hoist_toolbox::{Collect, Order};
+
+/// An entry in the daemon's list of a project's containers.
+pub use hoist_docker::dto::container::Summary as Container;
+
+/// Selects some of a project's containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Which {
+    /// Running containers, except one-off ones.
+    Running,
+    /// All containers, except one-off ones.
+    All,
+    /// All containers, including the one-off ones of `run`.
+    WithOneOff,
+}
+
+/// Returns the project's containers, ordered by service and number. An empty list of services selects all of them.
+pub async fn list(
+    context: &Context,
+    project: &str,
+    services: &[String],
+    which: Which,
+) -> Result<Vec<Container>, Failure> {
+    let path = format!("/hoist/v1/projects/{}/containers", path_segment(project));
+    let listed: OfProject = context.client.get(path).flag("all", which != Which::Running).answer().await?;
+    for warning in listed.warnings {
+        context.printer.warn(warning);
+    }
+    let mut found = listed.containers;
+    found.retain(|container| {
+        (services.is_empty() || services.iter().any(|service| service == container.service()))
+            && (which == Which::WithOneOff || !container.is_one_off())
+    });
+    found.order_by(|a, b| (a.service(), a.number(), a.name()).cmp(&(b.service(), b.number(), b.name())));
+    Ok(found)
+}
+
+/// Returns the container of a service that a command such as `exec` applies to: the one with this number, or the first.
+///
+/// # Errors
+/// When the service has no such container.
+pub async fn one(
+    context: &Context,
+    project: &str,
+    service: &str,
+    index: Option<u32>,
+    which: Which,
+) -> Result<Container, Failure> {
+    let services = [service.to_owned()];
+    let found = list(context, project, &services, which).await?;
+    let wanted = |container: &&Container| index.is_none_or(|index| index == 0 || container.number() == index);
+    if let Some(container) = found.iter().find(wanted) {
+        return Ok(container.clone());
+    }
+    let state = if which == Which::Running { "is not running" } else { "has no container" };
+    Err(match index.filter(|_| !found.is_empty()) {
+        Some(index) => {
+            let numbers: Vec<String> = found.iter().map(|container| container.number().to_string()).collect_vec();
+            Failure::new(format!("service {service:?} {state} #{index}")).hint(format!("it has {}", numbers.join(", ")))
+        }
+        None => Failure::new(format!("service {service:?} {state}"))
+            .hint(format!("start it with: hoist compose up -d {service}")),
+    })
+}

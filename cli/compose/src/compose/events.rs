@@ -1,0 +1,65 @@
+//! `hoist compose events`: streams the events of the project's containers.
+
+use hoist_cli_base::{Context, Exit, Outcome, format::time};
+use hoist_cli_engine::project_events::subscribe;
+use hoist_docker::dto::system::Event;
+use hoist_toolbox::{Collect, SortedMap};
+use serde::Serialize;
+
+use super::{
+    args::{EventsArgs, ProjectArgs},
+    project,
+};
+
+#[derive(Serialize)]
+struct Line<'a> {
+    time: String,
+    #[serde(rename = "type")]
+    kind: &'a str,
+    action: &'a str,
+    id: &'a str,
+    service: &'a str,
+    attributes: SortedMap<&'a str, &'a str>,
+}
+
+#[hoist_toolbox::boxed(local)]
+pub async fn run(context: &Context, args: &ProjectArgs, flags: &EventsArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &flags.services).await?;
+    let bound = |flag, text: &Option<String>| text.as_deref().map(|text| time::parse(flag, text)).transpose();
+    let mut lines =
+        subscribe(context, &known.name, bound("since", &flags.since)?, bound("until", &flags.until)?).await?;
+    while let Some(event) = lines.next::<Event>().await? {
+        if !flags.services.is_empty() && !flags.services.iter().any(|service| service == event.service()) {
+            continue;
+        }
+        let attributes = event
+            .actor
+            .attributes
+            .iter()
+            .filter(|(key, _)| !key.starts_with("com.docker.compose."))
+            .map(|(key, value)| (key.as_str(), value.as_str()));
+        if flags.json {
+            let line = Line {
+                time: event.moment().to_string(),
+                kind: &event.kind,
+                action: &event.action,
+                id: &event.actor.id,
+                service: event.service(),
+                attributes: attributes.collect(),
+            };
+            context.printer.line(serde_json::to_string(&line)?)?;
+        } else {
+            let attributes: Vec<String> = attributes.map(|(key, value)| format!("{key}={value}")).collect_vec();
+            context.printer.line(format!(
+                "{} {} {} {} ({})",
+                event.moment().strftime("%Y-%m-%d %H:%M:%S%.6f"),
+                event.kind,
+                event.action,
+                event.actor.id,
+                attributes.join(", "),
+            ))?;
+        }
+    }
+    Ok(Exit::OK)
+}

@@ -1,0 +1,198 @@
+//! Shows the progress of a change to a project, which the daemon reports, until it ends.
+
+use std::time::Duration;
+
+use hoist_cli_base::{
+    Context,
+    client::{JsonLines, Request},
+    failure::Failure,
+    progress::{Board, Step},
+};
+use hoist_proto::spec::{PlanAction, PlanStep, ProjectEvent, ResourceKind, ServiceReady, TaskState};
+use hoist_toolbox::SortedSet;
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::{args::ProjectArgs, output};
+
+/// The interval for updating times and spinners.
+pub const TICK: Duration = Duration::from_millis(100);
+
+/// Number of output lines shown for a failed container.
+const LAST_WORDS: usize = 5;
+
+/// The result of a successful change to a project.
+#[derive(Debug, Default)]
+pub struct Ended {
+    pub ready: Vec<ServiceReady>,
+    /// Containers that were started, including those that have exited since.
+    pub started: SortedSet<String>,
+}
+
+/// Sends a request that is answered with a stream of [`ProjectEvent`]s, and shows the events.
+///
+/// # Errors
+/// Returns the error at the end of the stream, with its exit code.
+pub async fn follow(
+    context: &Context,
+    args: &ProjectArgs,
+    title: &'static str,
+    request: Request<'_>,
+) -> Result<Ended, Failure> {
+    let mut lines = request.lines().await?;
+    let mut board = Board::new(context.printer, args.progress.unwrap_or_default(), title);
+    let mut pulls = Pulls::default();
+    let mut suspect = None;
+    let mut kept = Kept { all: title == "start", names: SortedSet::new() };
+    let ended = watch(&mut lines, &mut board, (&mut pulls, &mut kept), &mut suspect, args.verbose).await;
+    board.finish();
+    if let (Err(_), Some(suspect)) = (&ended, suspect) {
+        for line in output::last_words(&context.client, &suspect.container_id, LAST_WORDS).await {
+            context.printer.say(format!("{} | {line}", suspect.name));
+        }
+    }
+    ended
+}
+
+/// A failed container, whose last output may contain the reason.
+#[derive(Debug)]
+struct Suspect {
+    name: String,
+    container_id: String,
+}
+
+/// Existing containers, which are started but not created.
+#[derive(Debug)]
+struct Kept {
+    all: bool,
+    names: SortedSet<String>,
+}
+
+impl Kept {
+    fn note(&mut self, steps: &[PlanStep]) {
+        let kept = steps.iter().filter(|step| {
+            step.resource == ResourceKind::Container
+                && matches!(step.action, PlanAction::Start | PlanAction::Restart | PlanAction::Keep)
+        });
+        self.names.extend(kept.map(|step| step.name.clone()));
+    }
+}
+
+async fn watch(
+    lines: &mut JsonLines,
+    board: &mut Board,
+    (pulls, kept): (&mut Pulls, &mut Kept),
+    suspect: &mut Option<Suspect>,
+    verbose: bool,
+) -> Result<Ended, Failure> {
+    let mut ended = Ended::default();
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    loop {
+        let event = tokio::select! {
+            event = lines.next::<ProjectEvent>() => event?,
+            _ = ticks.tick() => {
+                board.tick();
+                continue;
+            }
+        };
+        match event {
+            Some(ProjectEvent::Ready { services }) => ended.ready = services,
+            Some(ProjectEvent::Done) => return Ok(ended),
+            Some(ProjectEvent::Error { message, exit_code }) => {
+                return Err(Failure::new(message).code(u8::try_from(exit_code).unwrap_or(1)));
+            }
+            Some(ProjectEvent::Warning { message }) => board.say(&format!("WARNING: {message}")),
+            Some(ProjectEvent::Plan { steps }) => {
+                for step in steps.iter().filter(|_| verbose) {
+                    board.say(&format!("{} {} {}  ({})", step.action, step.resource, step.name, step.cause));
+                }
+                kept.note(&steps);
+            }
+            Some(mut event) => {
+                if let ProjectEvent::Task { name, label, state, container_id, exit_code, .. } = &mut event {
+                    if label == "Creating" && (kept.all || kept.names.contains(name)) {
+                        "Starting".clone_into(label);
+                    }
+                    if let Some(id) = container_id {
+                        if label == "Error" || exit_code.is_some_and(|code| code != 0) {
+                            *suspect = Some(Suspect { name: name.clone(), container_id: id.clone() });
+                        }
+                        if *state >= TaskState::Running {
+                            ended.started.insert(id.clone());
+                        }
+                    }
+                }
+                show(board, pulls, event);
+            }
+            None => return Err(Failure::new("the daemon closed the connection before it reported the result")),
+        }
+    }
+}
+
+/// The download progress of each image, summed over its layers.
+#[derive(Debug, Default)]
+struct Pulls {
+    layers: indexmap::IndexMap<(String, String), (u64, u64)>,
+}
+
+impl Pulls {
+    fn note(&mut self, image: &str, layer: &str, current: u64, total: Option<u64>) -> (u64, u64) {
+        let slot = self.layers.entry((image.to_owned(), layer.to_owned())).or_default();
+        if let Some(total) = total {
+            *slot = (current.min(total), total);
+        }
+        let of_image = self.layers.iter().filter(|((owner, _), _)| owner == image);
+        of_image.fold((0, 0), |sum, (_, part)| (sum.0 + part.0, sum.1 + part.1))
+    }
+}
+
+fn show(board: &mut Board, pulls: &mut Pulls, event: ProjectEvent) {
+    match event {
+        ProjectEvent::Pull { image, layer, phase, current, total } => {
+            let thing = format!("Image {image}");
+            match layer {
+                Some(layer) => {
+                    let downloading = phase.starts_with("Download");
+                    let bar = pulls.note(&image, &layer, current, total.filter(|_| downloading));
+                    board.set(&thing, &thing, "Pulling", Step::Working, Some(bar));
+                }
+                None if phase.starts_with("Pull complete") || phase.starts_with("Pulled") => {
+                    board.set(&thing, &thing, "Pulled", Step::Done, None);
+                }
+                None if phase.starts_with("Error") => board.set(&thing, &thing, &phase, Step::Failed, None),
+                None => board.set(&thing, &thing, "Pulling", Step::Working, None),
+            }
+        }
+        ProjectEvent::Resource { resource, state, error } => {
+            let step = match (&error, state.as_str()) {
+                (Some(_), _) | (None, "Error") => Step::Failed,
+                (None, state) if state.ends_with("ing") => Step::Working,
+                (None, _) => Step::Done,
+            };
+            board.set(&resource, &resource, &with_reason(&state, error.as_deref()), step, None);
+        }
+        ProjectEvent::Task { name, label, error, .. } => {
+            let step = match label.as_str() {
+                "Error" => Step::Failed,
+                "Running" => Step::Done,
+                "Recreate" => Step::Working,
+                label if label.ends_with("ing") => Step::Working,
+                _ => Step::Done,
+            };
+            let thing = format!("Container {name}");
+            board.set(&thing, &thing, &with_reason(&label, error.as_deref()), step, None);
+        }
+        ProjectEvent::Plan { .. }
+        | ProjectEvent::Warning { .. }
+        | ProjectEvent::Ready { .. }
+        | ProjectEvent::Done
+        | ProjectEvent::Error { .. } => {}
+    }
+}
+
+fn with_reason(state: &str, error: Option<&str>) -> String {
+    match error.and_then(|error| error.lines().next()) {
+        Some(reason) => format!("{state}  {reason}"),
+        None => state.to_owned(),
+    }
+}

@@ -1,0 +1,344 @@
+//! `down`, `stop`, `start`, `rm` through the control plane; `restart`, `kill`, `pause`, `unpause` on the containers.
+
+use std::{
+    io::{self, IsTerminal},
+    time::Duration,
+};
+
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::path_segment,
+    failure::Failure,
+    progress::{Board, Step},
+};
+use hoist_cli_engine::unresponsive::Stop;
+use hoist_compose::model::Project;
+use hoist_proto::label::PRE_START_OF;
+use hoist_proto::spec::{DownOptions, ImageRemoval, RmOptions, StartOptions, StopOptions};
+use hoist_toolbox::Collect;
+use serde::Serialize;
+
+use super::{
+    args::{DownArgs, KillArgs, ProjectArgs, RestartArgs, RmArgs, RmiChoice, ServicesArgs, StartArgs, StopArgs},
+    containers::{self, Container, Which},
+    follow,
+    project::{self, Known, Orphans},
+    providers::{self, Verb},
+};
+
+/// `hoist down`.
+#[hoist_toolbox::boxed(local)]
+pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &down.services).await?;
+    let orphans = known.project.as_ref().map(|project| Orphans::of(down.remove_orphans, project)).transpose()?;
+    let options = DownOptions {
+        services: down.services.clone(),
+        volumes: down.volumes,
+        remove_orphans: orphans.map_or(down.remove_orphans, |orphans| orphans == Orphans::Remove),
+        known: known.project.as_ref().map(all_services),
+        images: down.rmi.map(|which| match which {
+            RmiChoice::All => ImageRemoval::All,
+            RmiChoice::Local => ImageRemoval::Local,
+        }),
+        timeout: down.timeout.map(Duration::from_secs),
+    };
+    if args.dry_run {
+        return say_dry(context, &known, &down.services, "stop and remove").await;
+    }
+    if !only_providers(&known, &down.services) {
+        change(context, args, &known.name, "down", &options).await?;
+    }
+    end_providers(context, args, &known, &down.services, Verb::Down).await
+}
+
+/// Returns whether other programs manage all the services that were named.
+fn only_providers(known: &Known, services: &[String]) -> bool {
+    let has_provider = |name: &String| {
+        known.project.as_ref().is_some_and(|project| providers::any(project, std::slice::from_ref(name)))
+    };
+    !services.is_empty() && services.iter().all(has_provider)
+}
+
+/// Ends the services that other programs manage, once no container needs them.
+async fn end_providers(
+    context: &Context,
+    args: &ProjectArgs,
+    known: &Known,
+    services: &[String],
+    verb: Verb,
+) -> Outcome {
+    if let Some(project) = known.project.as_ref().filter(|project| providers::any(project, services)) {
+        providers::end(context, args, project, services, verb).await?;
+    }
+    Ok(Exit::OK)
+}
+
+/// `hoist compose stop`.
+#[hoist_toolbox::boxed(local)]
+pub async fn stop(context: &Context, args: &ProjectArgs, stop: &StopArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &stop.services).await?;
+    if args.dry_run {
+        return say_dry(context, &known, &stop.services, "stop").await;
+    }
+    let options = StopOptions { services: stop.services.clone(), timeout: stop.timeout.map(Duration::from_secs) };
+    if !only_providers(&known, &stop.services) {
+        change(context, args, &known.name, "stop", &options).await?;
+    }
+    end_providers(context, args, &known, &stop.services, Verb::Stop).await
+}
+
+/// `hoist compose start`.
+#[hoist_toolbox::boxed(local)]
+pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &start.services).await?;
+    if args.dry_run {
+        return say_dry(context, &known, &start.services, "start").await;
+    }
+    let options = StartOptions {
+        services: start.services.clone(),
+        wait: start.wait,
+        wait_timeout: start.wait_timeout.map(Duration::from_secs),
+    };
+    change(context, args, &known.name, "start", &options).await
+}
+
+/// `hoist compose rm`.
+#[hoist_toolbox::boxed(local)]
+pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &rm.services).await?;
+    let which = if rm.services.is_empty() { Which::WithOneOff } else { Which::All };
+    let mut found = containers::list(context, &known.name, &rm.services, which).await?;
+    found.retain(|container| rm.stop || !container.is_running());
+    if found.is_empty() {
+        context.printer.say("No stopped containers");
+        return Ok(Exit::OK);
+    }
+    let names: Vec<&str> = found.iter().map(Container::name).collect_vec();
+    if args.dry_run {
+        return say_dry(context, &known, &rm.services, "remove").await;
+    }
+    if !rm.force && !confirm(context, &format!("Going to remove {}", names.join(", ")))? {
+        return Ok(Exit::FAILED);
+    }
+    let options = RmOptions { services: rm.services.clone(), stop: rm.stop, volumes: rm.volumes, timeout: None };
+    change(context, args, &known.name, "rm", &options).await
+}
+
+/// `hoist compose restart`. The containers remain, so only the engine is involved and not the control plane.
+#[hoist_toolbox::boxed(local)]
+pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &restart.services).await?;
+    let mut services = restart.services.clone();
+    if let Some(project) = known.project.as_ref().filter(|_| !services.is_empty() && !restart.no_deps) {
+        add_dependents(project, &mut services);
+    }
+    let found = containers::list(context, &known.name, &services, Which::All).await?;
+    if args.dry_run {
+        return say_dry(context, &known, &services, "restart").await;
+    }
+    let timeout = restart.timeout.map(|seconds| seconds.to_string());
+    each(context, args, "restart", &found, ("Restarting", "Started"), |container| {
+        context
+            .client
+            .post(format!("/containers/{}/restart", path_segment(&container.id)))
+            .query_opt("t", timeout.as_deref())
+    })
+    .await
+}
+
+/// Adds the services that depend on these with `restart: true`.
+fn add_dependents(project: &Project, services: &mut Vec<String>) {
+    let mut next = 0;
+    while next < services.len() {
+        for (name, service) in &project.services {
+            let restarts = service.depends_on.get(&services[next]).is_some_and(|how| how.restart);
+            if restarts && !services.contains(name) {
+                services.push(name.clone());
+            }
+        }
+        next += 1;
+    }
+}
+
+/// `hoist compose kill`.
+#[hoist_toolbox::boxed(local)]
+pub async fn kill(context: &Context, args: &ProjectArgs, kill: &KillArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &kill.services).await?;
+    if args.dry_run {
+        return say_dry(context, &known, &kill.services, "kill").await;
+    }
+    let found = containers::list(context, &known.name, &kill.services, Which::Running).await?;
+    each(context, args, "kill", &found, ("Killing", "Killed"), |container| {
+        context.client.post(format!("/containers/{}/kill", path_segment(&container.id))).query("signal", &kill.signal)
+    })
+    .await?;
+    if let Some(project) = known.project.as_ref().filter(|_| kill.remove_orphans) {
+        clear_orphans(context, args, project, true).await?;
+    }
+    Ok(Exit::OK)
+}
+
+/// Removes containers of services that are not in the file, or warns about them.
+pub async fn clear_orphans(
+    context: &Context,
+    args: &ProjectArgs,
+    project: &Project,
+    remove: bool,
+) -> Result<(), Failure> {
+    let known = all_services(project);
+    let mut found = containers::list(context, &project.name, &[], Which::All).await?;
+    // A container of a `pre_start` step belongs to the service that it prepares.
+    let owner = |container: &Container| container.labels.get(PRE_START_OF).cloned();
+    found.retain(|container| {
+        let service = owner(container).unwrap_or_else(|| container.service().to_owned());
+        !known.contains(&service)
+    });
+    if found.is_empty() {
+        return Ok(());
+    }
+    let orphans = Orphans::of(remove, project)?;
+    if orphans == Orphans::Ignore {
+        return Ok(());
+    }
+    if orphans == Orphans::Keep {
+        let names: Vec<&str> = found.iter().map(Container::name).collect_vec();
+        context.printer.warn(format!(
+            "found orphan containers ({}) for this project: if you removed or renamed a service in the compose file, \
+             run this command with --remove-orphans to clean up",
+            names.join(", ")
+        ));
+        return Ok(());
+    }
+    let mut services: Vec<String> = found.iter().map(|container| container.service().to_owned()).collect_vec();
+    services.dedup();
+    let options = DownOptions { services, remove_orphans: true, known: Some(known), ..DownOptions::default() };
+    change(context, args, &project.name, "down", &options).await.map(drop)
+}
+
+/// Sends a signal to every running container, and ignores those that have ended meanwhile.
+pub async fn signal_all(context: &Context, project: &str, services: &[String], signal: &str) -> Result<(), Failure> {
+    for container in containers::list(context, project, services, Which::Running).await? {
+        let path = format!("/containers/{}/kill", path_segment(&container.id));
+        match context.client.post(path).query("signal", signal).done().await {
+            Err(error) if matches!(error.status(), Some(404 | 409)) => {}
+            other => other?,
+        }
+    }
+    Ok(())
+}
+
+/// `hoist compose pause`.
+#[hoist_toolbox::boxed(local)]
+pub async fn pause(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) -> Outcome {
+    engine_verb(context, args, flags, "pause", ("Pausing", "Paused"), "running").await
+}
+
+/// `hoist compose unpause`.
+#[hoist_toolbox::boxed(local)]
+pub async fn unpause(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) -> Outcome {
+    engine_verb(context, args, flags, "unpause", ("Resuming", "Running"), "paused").await
+}
+
+async fn engine_verb(
+    context: &Context,
+    args: &ProjectArgs,
+    flags: &ServicesArgs,
+    verb: &'static str,
+    words: (&str, &str),
+    state: &str,
+) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &flags.services).await?;
+    if args.dry_run {
+        return say_dry(context, &known, &flags.services, verb).await;
+    }
+    let mut found = containers::list(context, &known.name, &flags.services, Which::Running).await?;
+    found.retain(|container| container.state == state);
+    each(context, args, verb, &found, words, |container| {
+        context.client.post(format!("/containers/{}/{verb}", path_segment(&container.id)))
+    })
+    .await
+}
+
+/// Sends a request for each container and shows its progress. All are tried before the first failure is returned.
+async fn each<'a>(
+    context: &Context,
+    args: &ProjectArgs,
+    title: &'static str,
+    found: &[Container],
+    (working, done): (&str, &str),
+    request: impl Fn(&Container) -> hoist_cli_base::client::Request<'a>,
+) -> Outcome {
+    let mut board = Board::new(context.printer, args.progress.unwrap_or_default(), title);
+    let mut pending = futures_util::stream::FuturesUnordered::new();
+    for container in found {
+        let thing = format!("Container {}", container.name());
+        board.set(&thing, &thing, working, Step::Working, None);
+        let request = request(container);
+        pending.push(async move { (thing, request.done().await) });
+    }
+    let mut failure = None;
+    let mut ticks = tokio::time::interval(follow::TICK);
+    loop {
+        tokio::select! {
+            next = futures_util::StreamExt::next(&mut pending) => match next {
+                Some((thing, Ok(()))) => board.set(&thing, &thing, done, Step::Done, None),
+                Some((thing, Err(error))) => {
+                    board.set(&thing, &thing, &format!("Error  {error}"), Step::Failed, None);
+                    failure.get_or_insert(Failure::from(error));
+                }
+                None => break,
+            },
+            _ = ticks.tick() => board.tick(),
+        }
+    }
+    board.finish();
+    failure.map_or(Ok(Exit::OK), Err)
+}
+
+pub async fn change(
+    context: &Context,
+    args: &ProjectArgs,
+    project: &str,
+    verb: &'static str,
+    options: &impl Serialize,
+) -> Outcome {
+    let path = format!("/hoist/v1/projects/{}/{verb}", path_segment(project));
+    let stop = Stop::begin();
+    follow::follow(context, args, verb, context.client.post(path).json(options)?).await?;
+    if verb != "start" {
+        stop.explain_project(context, project).await;
+    }
+    Ok(Exit::OK)
+}
+
+fn all_services(project: &Project) -> Vec<String> {
+    project.services.keys().chain(project.disabled_services.keys()).cloned().collect_vec()
+}
+
+/// Prints what a command would do to each container.
+async fn say_dry(context: &Context, known: &Known, services: &[String], verb: &str) -> Outcome {
+    for container in containers::list(context, &known.name, services, Which::All).await? {
+        context.printer.line(format!("{verb} container {} ({})", container.name(), container.state))?;
+    }
+    Ok(Exit::OK)
+}
+
+/// Asks the user for confirmation. Fails without a terminal.
+fn confirm(context: &Context, question: &str) -> Result<bool, Failure> {
+    if !io::stdin().is_terminal() {
+        return Err(
+            Failure::new(format!("{question}: cannot ask for confirmation without a terminal")).hint("add --force")
+        );
+    }
+    context.printer.say(format!("{question}\nAre you sure? [yN]"));
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}

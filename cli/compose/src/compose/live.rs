@@ -1,0 +1,253 @@
+//! Follows the output and the exits of a project's containers. Each line and each exit is reported once, however often
+//! the containers are restarted meanwhile.
+
+use std::{collections::VecDeque, time::Duration};
+
+use hoist_cli_base::{Context, client::JsonLines, failure::Failure};
+use hoist_cli_engine::project_events;
+use hoist_docker::dto::system::Event;
+use hoist_toolbox::SortedMap;
+use jiff::Timestamp;
+use tokio::sync::mpsc;
+
+use super::{
+    containers::{self, Container, Which},
+    log_view::LogView,
+    output::{self, Said, Span},
+};
+
+/// How long a manually stopped container may take to start again before it counts as ended.
+const RESTART: Duration = Duration::from_secs(2);
+
+/// The exit of a container, reported after all of its output.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct End {
+    pub service: String,
+    /// The container's name as shown in logs.
+    pub name: String,
+    pub code: i64,
+}
+
+/// Selects the containers to follow, and those whose output is shown.
+pub struct Choice<'a> {
+    pub followed: Box<dyn Fn(&Container) -> bool + 'a>,
+    pub shown: Box<dyn Fn(&Container) -> bool + 'a>,
+    /// Whether unreadable output is an error instead of a warning.
+    pub strict: bool,
+}
+
+/// A container that is followed.
+struct Source {
+    container: Container,
+    runs: bool,
+    /// Whether its output is being read.
+    reading: bool,
+    /// Whether it was started while its output was being read. That stream may have ended with the previous run.
+    again: bool,
+    /// The time of the last line that was shown.
+    last: Option<Timestamp>,
+    /// The time from which output is shown while there is no last line; `None` means all of it.
+    since: Option<String>,
+    /// Whether a signal was sent to it.
+    signalled: bool,
+    /// Exits that are reported once all output before them has been shown.
+    ends: Vec<End>,
+}
+
+/// The containers of a project that are followed.
+pub struct Live<'a> {
+    context: &'a Context,
+    project: &'a str,
+    choice: Choice<'a>,
+    view: LogView,
+    /// How much earlier output of existing containers is shown.
+    span: Span,
+    /// The time at which following began, by the daemon's clock.
+    began: String,
+    events: JsonLines,
+    to: mpsc::Sender<Said>,
+    from: mpsc::Receiver<Said>,
+    sources: SortedMap<String, Source>,
+    ends: VecDeque<End>,
+    /// Whether the last container that ended was stopped manually, and may be started again.
+    may_return: bool,
+}
+
+impl<'a> Live<'a> {
+    /// Starts to listen for events, and returns the existing containers, which the caller must add. `began` is a time
+    /// by the daemon's clock; only output since then counts as new.
+    pub async fn open(
+        context: &'a Context,
+        project: &'a str,
+        (view, span): (LogView, Span),
+        choice: Choice<'a>,
+        began: String,
+    ) -> Result<(Self, Vec<Container>), Failure> {
+        let events = project_events::subscribe(context, project, None, None).await?;
+        let mut present = containers::list(context, project, &[], Which::All).await?;
+        present.retain(|container| (choice.followed)(container));
+        let (to, from) = mpsc::channel(256);
+        let (sources, ends) = (SortedMap::new(), VecDeque::new());
+        let live =
+            Self { context, project, choice, view, span, began, events, to, from, sources, ends, may_return: false };
+        Ok((live, present))
+    }
+
+    /// Follows a container. With `from_now`, its earlier output and exit are ignored.
+    pub fn add(&mut self, container: Container, from_now: bool) {
+        let mut source = Source::new(container, Some(self.began.clone()));
+        source.runs = source.container.is_running();
+        if !from_now {
+            if let Some(code) = source.container.exit_code.filter(|_| !source.runs) {
+                source.ends.push(end_of(&source.container, self.project, code));
+            }
+            self.start_reading(&mut source, self.span.clone());
+            if !source.reading {
+                self.ends.extend(source.ends.drain(..));
+            }
+        }
+        self.sources.insert(source.container.id.clone(), source);
+    }
+
+    /// Shows output until a container exits. Returns `None` once none is running.
+    pub async fn next(&mut self) -> Result<Option<End>, Failure> {
+        loop {
+            if let Some(end) = self.ends.pop_front() {
+                return Ok(Some(end));
+            }
+            let idle = self.sources.values().all(|source| !source.runs && !source.reading);
+            if idle && !self.may_return && !self.finds_running().await? {
+                return Ok(None);
+            }
+            tokio::select! {
+                Some(said) = self.from.recv() => self.hear(said)?,
+                event = self.events.next::<Event>() => match event? {
+                    Some(event) => self.note(&event),
+                    None => return Err(Failure::new("the daemon closed the stream of events")),
+                },
+                () = tokio::time::sleep(RESTART), if idle => self.may_return = false,
+            }
+        }
+    }
+
+    /// Shows the remaining output after all containers have ended.
+    pub async fn finish(&mut self) -> Result<(), Failure> {
+        while self.sources.values().any(|source| source.reading) {
+            let Some(said) = self.from.recv().await else { break };
+            self.hear(said)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a container is still running, or about to be restarted by its policy.
+    async fn finds_running(&mut self) -> Result<bool, Failure> {
+        let mut found = false;
+        for container in containers::list(self.context, self.project, &[], Which::All).await? {
+            if let Some(source) = self.sources.get_mut(&container.id) {
+                source.runs = container.is_running();
+                found |= source.runs;
+            }
+        }
+        Ok(found)
+    }
+
+    fn hear(&mut self, said: Said) -> Result<(), Failure> {
+        match said {
+            Said::Line { id, name, time, line } => {
+                let shown = self.view.source(&name);
+                self.view.line(shown, &line)?;
+                if let Some(source) = self.sources.get_mut(&id) {
+                    source.last = time.or(source.last);
+                }
+            }
+            Said::End { id, failure } => {
+                let Some(mut source) = self.sources.remove(&id) else { return Ok(()) };
+                source.reading = false;
+                self.ends.extend(source.ends.drain(..));
+                if std::mem::take(&mut source.again) {
+                    self.go_on_reading(&mut source);
+                }
+                let name = source.container.log_name(self.project);
+                self.sources.insert(id, source);
+                match failure.filter(|failure| !failure.is_not_found()) {
+                    Some(failure) if self.choice.strict => return Err(failure),
+                    Some(failure) => {
+                        self.context.printer.warn(format!("cannot show the output of {name}: {}", failure.message));
+                    }
+                    None => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, event: &Event) {
+        let container = event.container();
+        if !(self.choice.followed)(&container) || container.is_one_off() {
+            return;
+        }
+        let id = container.id.clone();
+        match event.action.as_str() {
+            "start" => {
+                let mut source = self.sources.remove(&id).unwrap_or_else(|| Source::new(container, None));
+                (source.runs, source.signalled, self.may_return) = (true, false, false);
+                if source.reading {
+                    source.again = true;
+                } else {
+                    self.go_on_reading(&mut source);
+                }
+                self.sources.insert(id, source);
+            }
+            "kill" => {
+                if let Some(source) = self.sources.get_mut(&id) {
+                    source.signalled = true;
+                }
+            }
+            "die" => {
+                let Some(source) = self.sources.get_mut(&id).filter(|source| source.runs) else { return };
+                source.runs = false;
+                self.may_return = source.signalled;
+                let end = end_of(&container, self.project, event.exit_code().unwrap_or(0));
+                match source.reading {
+                    true => source.ends.push(end),
+                    false => self.ends.push_back(end),
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Continues to read after the last line that was shown.
+    fn go_on_reading(&mut self, source: &mut Source) {
+        let next = source.last.and_then(|last| last.checked_add(jiff::SignedDuration::from_nanos(1)).ok());
+        let since = next.map(project_events::stamp).or_else(|| source.since.clone());
+        self.start_reading(source, Span { since, tail: None, ..self.span.clone() });
+    }
+
+    fn start_reading(&mut self, source: &mut Source, span: Span) {
+        if (self.choice.shown)(&source.container) {
+            self.view.source(&source.container.log_name(self.project));
+            output::read(&self.context.client, &source.container, self.project, span, self.to.clone());
+            source.reading = true;
+        }
+    }
+}
+
+impl Source {
+    fn new(container: Container, since: Option<String>) -> Self {
+        Self {
+            container,
+            since,
+            runs: false,
+            reading: false,
+            again: false,
+            last: None,
+            signalled: false,
+            ends: Vec::new(),
+        }
+    }
+}
+
+fn end_of(container: &Container, project: &str, code: i64) -> End {
+    End { service: container.service().to_owned(), name: container.log_name(project), code }
+}

@@ -1,0 +1,61 @@
+//! `hoist compose logs`: shows the output of the project's containers.
+
+use hoist_cli_base::{Context, Exit, Outcome, format::time};
+use hoist_cli_engine::project_events;
+use tokio::sync::mpsc;
+
+use super::{
+    args::{LogsArgs, ProjectArgs},
+    containers::{self, Container, Which},
+    live::{Choice, Live},
+    log_view::{LogView, Style},
+    output::{self, Said, Span},
+    project,
+};
+
+#[hoist_toolbox::boxed(local)]
+pub async fn run(context: &Context, args: &ProjectArgs, logs: &LogsArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &logs.services).await?;
+    let span = Span {
+        follow: logs.follow,
+        timestamps: logs.timestamps,
+        since: logs.since.as_deref().map(|text| time::parse("since", text)).transpose()?,
+        until: logs.until.as_deref().map(|text| time::parse("until", text)).transpose()?,
+        tail: (logs.tail != "all").then(|| logs.tail.clone()),
+    };
+    let wanted = |container: &Container| {
+        (logs.services.is_empty() || logs.services.iter().any(|service| service == container.service()))
+            && logs.index.is_none_or(|index| index == 0 || container.number() == index)
+    };
+    let mut view = LogView::new(context.printer, Style { prefix: !logs.no_log_prefix, colour: !logs.no_color });
+    if logs.follow {
+        let began = project_events::now(context).await?;
+        let choice = Choice { followed: Box::new(wanted), shown: Box::new(|_| true), strict: true };
+        let (mut live, present) = Live::open(context, &known.name, (view, span), choice, began).await?;
+        present.into_iter().for_each(|container| live.add(container, false));
+        while live.next().await?.is_some() {}
+        return Ok(Exit::OK);
+    }
+    let mut found = containers::list(context, &known.name, &[], Which::All).await?;
+    found.retain(wanted);
+    for container in &found {
+        view.source(&container.log_name(&known.name));
+    }
+    for container in &found {
+        let (to, mut from) = mpsc::channel(64);
+        let reader = output::read(&context.client, container, &known.name, span.clone(), to);
+        while let Some(said) = from.recv().await {
+            match said {
+                Said::Line { name, line, .. } => {
+                    let source = view.source(&name);
+                    view.line(source, &line)?;
+                }
+                Said::End { failure: Some(failure), .. } => return Err(failure),
+                Said::End { failure: None, .. } => {}
+            }
+        }
+        reader.abort();
+    }
+    Ok(Exit::OK)
+}

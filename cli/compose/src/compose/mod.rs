@@ -1,0 +1,137 @@
+//! `hoist compose`, and the short forms `up`, `down` and `watch`.
+//!
+//! Commands that change a project's desired state go to the control plane, and show its progress ([`follow`]). Commands
+//! for single containers go to the engine; the containers are found by Compose's labels ([`containers`]).
+
+mod api_socket;
+mod as_me;
+mod attached;
+mod bind_sources;
+mod build;
+mod config;
+mod containers;
+pub mod events;
+mod follow;
+mod lifecycle;
+mod live;
+mod log_view;
+mod logs;
+mod ls;
+mod one;
+mod output;
+pub mod project;
+mod providers;
+mod ps;
+mod publish;
+mod pull;
+mod remote;
+mod rows;
+mod run;
+mod up;
+mod watch;
+
+use hoist_cli_base::{Context, Outcome, failure::Failure};
+
+use self::args::{Ansi, ComposeCommand, DownCommand, UpCommand, VersionArgs, WatchCommand};
+
+pub use self::log_view::Lines;
+pub use self::{
+    args::{ComposeArgs, ProjectArgs},
+    project::load_project as load,
+    up::{apply, request},
+};
+pub use hoist_args::compose as args;
+
+/// Returns the context with the requested use of colours.
+fn with_colours(context: &Context, project: &ProjectArgs) -> Context {
+    let mut context = context.clone();
+    match project.ansi {
+        None | Some(Ansi::Auto) => {}
+        Some(Ansi::Always) => context.printer = context.printer.with_ansi(true),
+        Some(Ansi::Never) => context.printer = context.printer.with_ansi(false),
+    }
+    context
+}
+
+/// `hoist up`
+#[hoist_toolbox::boxed(local)]
+pub async fn up(context: &Context, command: UpCommand) -> Outcome {
+    up::run(&with_colours(context, &command.project), &command.project, &command.up).await
+}
+
+/// `hoist down`
+#[hoist_toolbox::boxed(local)]
+pub async fn down(context: &Context, command: DownCommand) -> Outcome {
+    lifecycle::down(&with_colours(context, &command.project), &command.project, &command.down).await
+}
+
+/// `hoist watch`
+#[hoist_toolbox::boxed(local)]
+pub async fn watch(context: &Context, command: WatchCommand) -> Outcome {
+    watch::run(&with_colours(context, &command.project), &command.project, &command.watch).await
+}
+
+/// `hoist compose …`
+#[hoist_toolbox::boxed(local)]
+pub async fn run(context: &Context, args: ComposeArgs) -> Outcome {
+    let project = &args.project;
+    let context = &with_colours(context, project);
+    let Some(command) = &args.command else {
+        return match args.version {
+            true => ls::version(context, &VersionArgs::default()),
+            false => Err(Failure::usage("a command is missing").hint("hoist compose --help lists the commands")),
+        };
+    };
+    match command {
+        ComposeCommand::Attach(flags) => one::attach(context, project, flags).await,
+        ComposeCommand::Build(flags) => build::run(context, project, flags).await,
+        ComposeCommand::Commit(flags) => one::commit(context, project, flags).await,
+        ComposeCommand::Config(flags) => config::run(context, project, flags).await,
+        ComposeCommand::Cp(flags) => one::cp(context, project, flags).await,
+        ComposeCommand::Create(flags) => up::create(context, project, flags).await,
+        ComposeCommand::Down(flags) => lifecycle::down(context, project, flags).await,
+        ComposeCommand::Events(flags) => events::run(context, project, flags).await,
+        ComposeCommand::Exec(flags) => one::exec(context, project, flags).await,
+        ComposeCommand::Export(flags) => one::export(context, project, flags).await,
+        ComposeCommand::Images(flags) => ps::images(context, project, flags).await,
+        ComposeCommand::Kill(flags) => lifecycle::kill(context, project, flags).await,
+        ComposeCommand::Logs(flags) => logs::run(context, project, flags).await,
+        ComposeCommand::Ls(flags) => ls::ls(context, flags).await,
+        ComposeCommand::Pause(flags) => lifecycle::pause(context, project, flags).await,
+        ComposeCommand::Port(flags) => ps::port(context, project, flags).await,
+        ComposeCommand::Ps(flags) => ps::ps(context, project, flags).await,
+        ComposeCommand::Publish(flags) => publish::run(context, project, flags).await,
+        ComposeCommand::Pull(flags) => pull::pull(context, project, flags).await,
+        ComposeCommand::Push(flags) => pull::push(context, project, flags).await,
+        ComposeCommand::Restart(flags) => lifecycle::restart(context, project, flags).await,
+        ComposeCommand::Rm(flags) => lifecycle::rm(context, project, flags).await,
+        ComposeCommand::Run(flags) => run::run(context, project, flags).await,
+        ComposeCommand::Scale(flags) => up::scale(context, project, flags).await,
+        ComposeCommand::Start(flags) => lifecycle::start(context, project, flags).await,
+        ComposeCommand::Stats(flags) => one::stats(context, project, flags).await,
+        ComposeCommand::Stop(flags) => lifecycle::stop(context, project, flags).await,
+        ComposeCommand::Top(flags) => ps::top(context, project, flags).await,
+        ComposeCommand::Unpause(flags) => lifecycle::unpause(context, project, flags).await,
+        ComposeCommand::Up(flags) => up::run(context, project, flags).await,
+        ComposeCommand::Version(flags) => ls::version(context, flags),
+        ComposeCommand::Volumes(flags) => ps::volumes(context, project, flags).await,
+        ComposeCommand::Wait(flags) => ps::wait(context, project, flags).await,
+        ComposeCommand::Watch(flags) => watch::run(context, project, flags).await,
+    }
+}
+
+/// Returns the merged files, with or without interpolated variables.
+pub fn canonical(context: &Context, args: &ProjectArgs, interpolate: bool) -> Result<String, Failure> {
+    config::text(context, args, interpolate)
+}
+
+/// Stops and removes a project, and shows the progress.
+#[hoist_toolbox::boxed(local)]
+pub async fn follow_down(
+    context: &Context,
+    args: &ProjectArgs,
+    project: &str,
+    options: &hoist_proto::spec::DownOptions,
+) -> Result<(), Failure> {
+    lifecycle::change(context, args, project, "down", options).await.map(drop)
+}

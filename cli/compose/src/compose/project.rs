@@ -1,0 +1,177 @@
+//! Determines a command's project: with its files loaded, or only its name.
+
+use std::{
+    env,
+    path::{Path, PathBuf},
+};
+
+use hoist_cli_base::{Context, failure::Failure, spec::Surroundings};
+use hoist_compose::{ConfigFile, Faults, LoadOptions, load, model::Project};
+use hoist_toolbox::{Collect, SortedMap, suggest};
+
+use super::{args::ProjectArgs, as_me, containers, remote, up};
+
+/// Loads the project's files and prints their warnings.
+pub fn load_project(context: &Context, args: &ProjectArgs) -> Result<Project, Failure> {
+    load_as(context, args, options(context, args)?)
+}
+
+/// Loads the project for a command on these services, or on all if the list is empty. Their profiles are enabled, and
+/// errors in services that they do not need are ignored.
+pub fn load_for(context: &Context, args: &ProjectArgs, services: &[String]) -> Result<Project, Failure> {
+    let project = load_as(context, args, LoadOptions { services: services.to_vec(), ..options(context, args)? })?;
+    up::check_names(&project, services)?;
+    Ok(project)
+}
+
+fn load_as(context: &Context, args: &ProjectArgs, options: LoadOptions) -> Result<Project, Failure> {
+    let mut project = load_with(context, &options)?;
+    project.compatibility = args.compatibility;
+    if args.verbose {
+        let files: Vec<String> = project.compose_files.iter().map(|path| path.display().to_string()).collect_vec();
+        context.printer.say(format!(
+            "Project {} of {}; daemon {}",
+            project.name,
+            files.join(", "),
+            context.client.host()
+        ));
+    }
+    fill_proxies(&mut project, &context.proxies);
+    as_me::apply(context, &mut project, &Surroundings::real())?;
+    Ok(if args.all_resources { project } else { project.without_unused_resources() })
+}
+
+/// Applies the proxies from the client's configuration to containers and builds that do not set them.
+fn fill_proxies(project: &mut Project, proxies: &[(String, String)]) {
+    for service in project.services.values_mut() {
+        let build = service.build.as_mut().map(|build| &mut build.args);
+        for given in std::iter::once(&mut service.environment).chain(build) {
+            for (name, value) in proxies {
+                given.entry(name.clone()).or_insert_with(|| Some(value.clone()));
+            }
+        }
+    }
+}
+
+/// Loads a project with these options and prints its warnings.
+pub fn load_with(context: &Context, options: &LoadOptions) -> Result<Project, Failure> {
+    let loaded = load(options).map_err(|error| Failure::new(error.to_string()))?;
+    for warning in &loaded.warnings {
+        context.printer.warn(warning.to_string());
+    }
+    Ok(loaded.project)
+}
+
+/// Returns the options from the flags and the process's environment.
+pub fn options(context: &Context, args: &ProjectArgs) -> Result<LoadOptions, Failure> {
+    let files = args.files.iter().map(|path| config_file(context, args, path)).try_collect_vec()?;
+    // Variables that are not text cannot be named in a file, so interpolation does not need them.
+    let env = env::vars_os()
+        .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
+        .collect::<SortedMap<_, _>>();
+    Ok(LoadOptions {
+        files,
+        project_directory: args.project_directory.clone(),
+        project_name: args.project_name.clone(),
+        profiles: args.profiles.clone(),
+        env_files: args.env_files.clone(),
+        env,
+        ..LoadOptions::new(env::current_dir()?)
+    })
+}
+
+fn config_file(context: &Context, args: &ProjectArgs, path: &Path) -> Result<ConfigFile, Failure> {
+    if let Some(name) = path.to_str().and_then(|path| path.strip_prefix(remote::SCHEME)) {
+        return remote::fetch(context, args, name).map(ConfigFile::Path);
+    }
+    if path != Path::new("-") {
+        return Ok(ConfigFile::Path(path.to_owned()));
+    }
+    let text = hoist_toolbox::text_file::read_stdin()?;
+    Ok(ConfigFile::Text { name: path.to_owned(), text })
+}
+
+/// How to treat containers of services that are not in the file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Orphans {
+    /// They are kept, with a warning.
+    Keep,
+    Remove,
+    /// They are kept silently.
+    Ignore,
+}
+
+impl Orphans {
+    /// Returns the choice of `--remove-orphans`, or of the variables `COMPOSE_REMOVE_ORPHANS` and
+    /// `COMPOSE_IGNORE_ORPHANS`, which may be set in `.env`.
+    ///
+    /// # Errors
+    /// When both removing and ignoring are requested.
+    pub fn of(remove: bool, project: &Project) -> Result<Self, Failure> {
+        let set =
+            |name: &str| project.environment.get(name).is_some_and(|value| hoist_toolbox::truth(value) == Some(true));
+        match (remove || set("COMPOSE_REMOVE_ORPHANS"), set("COMPOSE_IGNORE_ORPHANS")) {
+            (true, true) => Err(Failure::usage("COMPOSE_IGNORE_ORPHANS and --remove-orphans cannot be combined")),
+            (true, false) => Ok(Self::Remove),
+            (false, true) => Ok(Self::Ignore),
+            (false, false) => Ok(Self::Keep),
+        }
+    }
+}
+
+/// A project with its files, or one of which only the containers are known.
+#[derive(Debug)]
+pub struct Known {
+    pub name: String,
+    /// `None` when only the name was given and there are no files.
+    pub project: Option<Project>,
+}
+
+impl Known {
+    /// Refuses a service that is neither in the files nor has containers.
+    pub async fn check_services(&self, context: &Context, services: &[String]) -> Result<(), Failure> {
+        for service in services {
+            let in_file = self.project.as_ref().is_some_and(|project| {
+                project.services.contains_key(service) || project.disabled_services.contains_key(service)
+            });
+            if !in_file
+                && containers::list(context, &self.name, std::slice::from_ref(service), containers::Which::WithOneOff)
+                    .await?
+                    .is_empty()
+            {
+                return Err(no_such_service(service, self.project.as_ref()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the project for commands on existing containers. A name without files is enough, and the files may contain
+/// services that could not be started.
+pub fn known(context: &Context, args: &ProjectArgs) -> Result<Known, Failure> {
+    let name_alone = args.files.is_empty() && env::var_os("COMPOSE_FILE").is_none();
+    match &args.project_name {
+        Some(name) if name_alone && hoist_compose::find_files(&directory(args)).is_empty() => {
+            Ok(Known { name: name.clone(), project: None })
+        }
+        _ => {
+            let project = load_as(context, args, LoadOptions { faults: Faults::PassOver, ..options(context, args)? })?;
+            Ok(Known { name: project.name.clone(), project: Some(project) })
+        }
+    }
+}
+
+fn directory(args: &ProjectArgs) -> PathBuf {
+    args.project_directory.clone().or_else(|| env::current_dir().ok()).unwrap_or_else(|| PathBuf::from("/"))
+}
+
+/// Returns the error for an unknown service, with the closest existing name as a hint.
+pub fn no_such_service(name: &str, project: Option<&Project>) -> Failure {
+    let failure = Failure::new(format!("no such service: {name}"));
+    let names: Vec<&str> = project.iter().flat_map(|project| project.services.keys().map(String::as_str)).collect_vec();
+    match suggest::did_you_mean(&suggest::nearest(name, names.iter().copied())) {
+        Some(hint) => failure.hint(hint),
+        None if names.is_empty() => failure,
+        None => failure.hint(format!("the services are: {}", names.join(", "))),
+    }
+}

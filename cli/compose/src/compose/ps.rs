@@ -1,0 +1,323 @@
+//! `hoist compose ps`, `images`, `port`, `top`, `volumes`, `wait`: the state of a project.
+
+use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, failure::Failure};
+use hoist_docker::dto::{
+    container::{PortSummary, Top, Waited},
+    image::Inspect,
+    volume::VolumeList,
+};
+use hoist_proto::label::PROJECT;
+use hoist_toolbox::{Collect, json};
+use hoist_toolbox::{Order, SortedMap, SortedSet};
+use serde_json::{Value, json};
+
+use super::{
+    args::{ContainerStatus, DownArgs, ImagesArgs, PortArgs, ProjectArgs, PsArgs, ServicesArgs, VolumesArgs, WaitArgs},
+    containers::{self, Container, Which},
+    lifecycle, project, rows,
+};
+
+/// `hoist compose ps`.
+#[hoist_toolbox::boxed(local)]
+pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &ps.services).await?;
+    let mut statuses: Vec<String> = ps.status.iter().map(|status| status_name(*status).to_owned()).collect_vec();
+    for filter in &ps.filters {
+        match filter.split_once('=') {
+            Some(("status", value)) => statuses.push(value.to_owned()),
+            _ => {
+                return Err(Failure::new(format!("invalid filter {filter:?}"))
+                    .hint("the only supported filter is status=STATUS"));
+            }
+        }
+    }
+    let which = if ps.all {
+        Which::WithOneOff
+    } else if statuses.is_empty() {
+        Which::Running
+    } else {
+        Which::All
+    };
+    let mut found = containers::list(context, &known.name, &ps.services, which).await?;
+    found.retain(|container| statuses.is_empty() || statuses.contains(&container.state));
+    if !ps.orphans
+        && let Some(project) = &known.project
+    {
+        found.retain(|container| project.services.contains_key(container.service()));
+    }
+    if ps.services_only {
+        let names: SortedSet<&str> = found.iter().map(Container::service).collect();
+        for name in names {
+            context.printer.line(name)?;
+        }
+        return Ok(Exit::OK);
+    }
+    if ps.quiet {
+        for container in &found {
+            context.printer.line(&container.id)?;
+        }
+        return Ok(Exit::OK);
+    }
+    let rows: Vec<Value> = found.iter().map(|container| row(container, ps.no_trunc)).collect_vec();
+    let mut columns = vec![("NAME", "Name"), ("IMAGE", "Image"), ("COMMAND", "Command"), ("SERVICE", "Service")];
+    if found.iter().any(|container| container.node.is_some()) {
+        columns.push(("NODE", "Node"));
+    }
+    columns.extend([("CREATED", "RunningFor"), ("STATUS", "Status"), ("PORTS", "Ports")]);
+    rows::print(context, &ps.format, &columns, &rows)
+}
+
+fn status_name(status: ContainerStatus) -> &'static str {
+    match status {
+        ContainerStatus::Created => "created",
+        ContainerStatus::Running => "running",
+        ContainerStatus::Paused => "paused",
+        ContainerStatus::Restarting => "restarting",
+        ContainerStatus::Removing => "removing",
+        ContainerStatus::Exited => "exited",
+        ContainerStatus::Dead => "dead",
+    }
+}
+
+fn row(container: &Container, whole: bool) -> Value {
+    let command = if whole { container.command.clone() } else { truncate(&container.command, 20) };
+    let id = if whole { container.id.as_str() } else { container.id.get(..12).unwrap_or(&container.id) };
+    let publishers: Vec<Value> = container
+        .ports
+        .iter()
+        .map(|port| {
+            json!({
+                "URL": port.ip,
+                "TargetPort": port.private,
+                "PublishedPort": port.public.unwrap_or(0),
+                "Protocol": port.protocol,
+            })
+        })
+        .collect_vec();
+    let health = ["(healthy)", "(unhealthy)", "(health: starting)"]
+        .iter()
+        .find(|word| container.status.contains(**word))
+        .map_or("", |word| word.trim_matches(['(', ')']).trim_start_matches("health: "));
+    json!({
+        "ID": id,
+        "Name": container.name(),
+        "Names": container.name(),
+        "Image": container.image,
+        "Command": format!("\"{command}\""),
+        "Project": container.labels.get(PROJECT),
+        "Service": container.service(),
+        "Node": container.node.as_deref().unwrap_or_default(),
+        "CreatedAt": jiff::Timestamp::from_second(container.created).unwrap_or_default().to_string(),
+        "RunningFor": format!("{} ago", age(container.created)),
+        "State": container.state,
+        "Status": container.status,
+        "Health": health,
+        "ExitCode": container.exit_code.unwrap_or(0),
+        "Publishers": publishers,
+        "Ports": ports(&container.ports),
+        "Labels": container.labels.iter().map(|(key, value)| format!("{key}={value}")).collect_vec().join(","),
+    })
+}
+
+fn age(created: i64) -> String {
+    let seconds = (jiff::Timestamp::now().as_second() - created).max(0);
+    hoist_proto::unit::format_age(std::time::Duration::from_secs(seconds.unsigned_abs()))
+}
+
+fn truncate(text: &str, length: usize) -> String {
+    if text.chars().count() <= length {
+        return text.to_owned();
+    }
+    text.chars().take(length - 1).chain(['…']).collect()
+}
+
+/// Formats ports like Docker: `0.0.0.0:8080->80/tcp, 53/udp`.
+fn ports(ports: &[PortSummary]) -> String {
+    let mut texts: Vec<String> = ports
+        .iter()
+        .map(|port| match outside(port) {
+            Some(outside) => format!("{outside}->{}/{}", port.private, port.protocol),
+            None => format!("{}/{}", port.private, port.protocol),
+        })
+        .collect_vec();
+    texts.order();
+    texts.dedup();
+    texts.join(", ")
+}
+
+/// Returns the address at which a port is published: `0.0.0.0:8080` or `[::]:8080`.
+fn outside(port: &PortSummary) -> Option<String> {
+    let public = port.public?;
+    Some(match port.ip.as_str() {
+        "" => format!("0.0.0.0:{public}"),
+        ip if ip.contains(':') => format!("[{ip}]:{public}"),
+        ip => format!("{ip}:{public}"),
+    })
+}
+
+/// `hoist compose port`.
+#[hoist_toolbox::boxed(local)]
+pub async fn port(context: &Context, args: &ProjectArgs, port: &PortArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    let container = containers::one(context, &known.name, &port.service, Some(port.index), Which::Running).await?;
+    let mut bound =
+        container.ports.iter().filter(|bound| bound.private == port.private_port && bound.protocol == port.protocol);
+    match bound.find_map(outside) {
+        Some(outside) => {
+            context.printer.line(outside)?;
+            Ok(Exit::OK)
+        }
+        None => {
+            let published = ports(&container.ports);
+            let failure = Failure::new(format!(
+                "port {}/{} of {} is not published",
+                port.private_port,
+                port.protocol,
+                container.name()
+            ));
+            Err(if published.is_empty() { failure } else { failure.hint(format!("published ports: {published}")) })
+        }
+    }
+}
+
+/// `hoist compose top`.
+#[hoist_toolbox::boxed(local)]
+pub async fn top(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &flags.services).await?;
+    for container in containers::list(context, &known.name, &flags.services, Which::Running).await? {
+        let found: Top =
+            context.client.get(format!("/containers/{}/top", path_segment(&container.id))).answer().await?;
+        context.printer.line(container.name())?;
+        context.printer.text(rows::columns(&found.titles, &found.processes))?;
+        context.printer.line("")?;
+    }
+    Ok(Exit::OK)
+}
+
+/// `hoist compose images`.
+#[hoist_toolbox::boxed(local)]
+pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &flags.services).await?;
+    let found = containers::list(context, &known.name, &flags.services, Which::All).await?;
+    let mut images: SortedMap<String, Inspect> = SortedMap::new();
+    for container in &found {
+        if !images.contains_key(&container.image_id) {
+            let path = format!("/hoist/v1/containers/{}/image", path_segment(&container.id));
+            images.insert(container.image_id.clone(), context.client.get(path).answer().await?);
+        }
+    }
+    if flags.quiet {
+        for image in images.values() {
+            context.printer.line(image.id.trim_start_matches("sha256:"))?;
+        }
+        return Ok(Exit::OK);
+    }
+    let rows: Vec<Value> = found
+        .iter()
+        .filter_map(|container| {
+            let image = images.get(&container.image_id)?;
+            let (repository, tag) = match container.image.rsplit_once(':') {
+                Some((repository, tag)) if !tag.contains('/') => (repository, tag),
+                _ => (container.image.as_str(), "latest"),
+            };
+            let id = image.id.trim_start_matches("sha256:");
+            Some(json!({
+                "ID": id.get(..12).unwrap_or(id),
+                "ContainerName": container.name(),
+                "Repository": repository,
+                "Tag": tag,
+                "Platform": format!("{}/{}", image.os, image.architecture),
+                "Size": hoist_proto::unit::format_bytes_short(image.size),
+                "Created": image.created,
+            }))
+        })
+        .collect_vec();
+    rows::print(
+        context,
+        &flags.format,
+        &[
+            ("CONTAINER", "ContainerName"),
+            ("REPOSITORY", "Repository"),
+            ("TAG", "Tag"),
+            ("PLATFORM", "Platform"),
+            ("IMAGE ID", "ID"),
+            ("SIZE", "Size"),
+        ],
+        &rows,
+    )
+}
+
+/// `hoist compose volumes`.
+#[hoist_toolbox::boxed(local)]
+pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &flags.services).await?;
+    let filters = json!({ "label": [format!("{PROJECT}={}", known.name)] }).to_string();
+    let found: VolumeList = context.client.get("/volumes").query("filters", filters).answer().await?;
+    let mut volumes = found.volumes;
+    if !flags.services.is_empty() {
+        let used: SortedSet<String> = containers::list(context, &known.name, &flags.services, Which::All)
+            .await?
+            .into_iter()
+            .flat_map(|container| container.mounts)
+            .map(|mount| mount.name)
+            .collect();
+        volumes.retain(|volume| used.contains(&volume.name));
+    }
+    if flags.quiet {
+        for volume in &volumes {
+            context.printer.line(&volume.name)?;
+        }
+        return Ok(Exit::OK);
+    }
+    let volumes = volumes.iter().map(json::to_value).try_collect_vec()?;
+    rows::print(context, &flags.format, &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")], &volumes)
+}
+
+/// `hoist compose wait`: prints the exit code of each container as it ends, and exits with the last one.
+#[hoist_toolbox::boxed(local)]
+pub async fn wait(context: &Context, args: &ProjectArgs, flags: &WaitArgs) -> Outcome {
+    let known = project::known(context, args)?;
+    known.check_services(context, &flags.services).await?;
+    let found = containers::list(context, &known.name, &flags.services, Which::Running).await?;
+    if found.is_empty() {
+        return Err(Failure::new(format!("no container of {} is running", flags.services.join(", "))));
+    }
+    let mut pending: futures_util::stream::FuturesUnordered<_> = found
+        .iter()
+        .map(|container| async move {
+            let path = format!("/containers/{}/wait", path_segment(&container.id));
+            let ended: Result<Waited, _> = context.client.post(path).answer().await;
+            (container.name(), ended)
+        })
+        .collect();
+    let mut last = 0;
+    while let Some((name, ended)) = futures_util::StreamExt::next(&mut pending).await {
+        last = ended?.status_code;
+        context.printer.line(format!("container {name:?} exited with status code {last}"))?;
+        if flags.down_project {
+            drop(pending);
+            let down =
+                DownArgs { services: Vec::new(), remove_orphans: false, rmi: None, timeout: None, volumes: false };
+            lifecycle::down(context, args, &down).await?;
+            break;
+        }
+    }
+    Ok(Exit::container(last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_are_written_as_docker_does() {
+        let port = |ip: &str, public| PortSummary { ip: ip.into(), private: 80, public, protocol: "tcp".into() };
+        let list = [port("::", Some(8080)), port("0.0.0.0", Some(8080)), port("", None)];
+        assert_eq!(ports(&list), "0.0.0.0:8080->80/tcp, 80/tcp, [::]:8080->80/tcp");
+        assert_eq!(truncate("/docker-entrypoint.sh nginx", 20), "/docker-entrypoint.…");
+    }
+}

@@ -1,0 +1,335 @@
+//! `hoist up`: starts a project, in the background or with its output until Ctrl-C.
+
+use std::time::Duration;
+
+use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, credentials, failure::Failure, progress::Mode};
+use hoist_cli_engine::project_events;
+use hoist_compose::model::{Dependents, Project};
+use hoist_manager::control::{own_paths, read_files};
+use hoist_proto::spec::{Plan, ServiceReady, UpOptions, UpRequest};
+use hoist_toolbox::{Collect, SortedMap, json};
+
+use super::{
+    api_socket,
+    args::{CreateArgs, MakeArgs, ProjectArgs, ScaleArgs, UpArgs},
+    attached::{self, Attached},
+    bind_sources::Missing,
+    build, follow,
+    project::{self, Orphans},
+    providers, watch,
+};
+
+/// `hoist up` and `hoist compose up`.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> Outcome {
+    refuse_up(up)?;
+    let project = project::load_for(context, args, &up.services)?;
+    if up.watch {
+        if up.detach || up.wait || up.no_start {
+            return Err(Failure::new("--watch cannot be used with --detach, --wait or --no-start"));
+        }
+        watch::check(&project, &up.services)?;
+    }
+    for name in up.attach.iter().chain(&up.no_attach).chain(&up.exit_code_from) {
+        check_names(&project, std::slice::from_ref(name))?;
+    }
+    let mut options = UpOptions {
+        services: up.services.clone(),
+        no_deps: up.no_deps,
+        always_recreate_deps: up.always_recreate_deps,
+        renew_anon_volumes: up.renew_anon_volumes,
+        wait: up.wait,
+        wait_timeout: up.wait_timeout.map(Duration::from_secs),
+        timeout: up.timeout.map(Duration::from_secs),
+        no_start: up.no_start,
+        ..make_options(args, &up.make, &project)?
+    };
+    options.to_be_built = build::before(context, args, &project, &up.services, up.no_deps, &up.make).await?;
+    if args.dry_run {
+        return plan(context, args, &project, options).await;
+    }
+    let in_background = up.detach || up.wait || up.no_start;
+    let began = if in_background { String::new() } else { project_events::now(context).await? };
+    let shown = quiet_pull(args, &up.make);
+    let missing = Missing::of(&project);
+    let mut signals = attached::Signals::catch()?;
+    let ended = {
+        let applying = apply(context, &shown, "up", &project, options);
+        tokio::pin!(applying);
+        let mut interrupted = false;
+        let ended = loop {
+            tokio::select! {
+                ended = &mut applying => break ended?,
+                () = signals.next() => {
+                    // The daemon finishes what it has begun, so there is nothing complete to stop yet.
+                    if in_background || interrupted {
+                        return Ok(Exit::container(attached::INTERRUPTED));
+                    }
+                    interrupted = true;
+                    context.printer.say(
+                        "\nStopping once all containers have started; press Ctrl+C again to leave them running",
+                    );
+                }
+            }
+        };
+        if interrupted {
+            return attached::stop_again(context, args, &project, up.timeout).await;
+        }
+        ended
+    };
+    missing.warn(context, &project);
+    say_where(context, &project, &ended.ready).await;
+    if in_background {
+        return Ok(Exit::OK);
+    }
+    let attached = Attached {
+        services: attached_services(&project, up),
+        began,
+        started: ended.started,
+        abort_on_exit: up.abort_on_container_exit,
+        abort_on_failure: up.abort_on_container_failure,
+        exit_code_from: up.exit_code_from.clone(),
+        timeout: up.timeout,
+        timestamps: up.timestamps,
+        prefix: !up.no_log_prefix,
+        colour: !up.no_color,
+    };
+    let dependents = if up.no_deps { Dependents::Alone } else { Dependents::WithDependencies };
+    let chosen =
+        project.clone().with_services(&up.services, dependents).map_err(|error| Failure::from_error(&error))?;
+    if !up.watch {
+        return attached::run(context, args, &chosen, attached, signals).await;
+    }
+    tokio::select! {
+        ended = attached::run(context, args, &chosen, attached, signals) => ended,
+        failed = watch::beside(context, args, &project, &up.services) => failed,
+    }
+}
+
+/// `hoist compose create`.
+#[hoist_toolbox::boxed(local)]
+pub async fn create(context: &Context, args: &ProjectArgs, create: &CreateArgs) -> Outcome {
+    let project = project::load_for(context, args, &create.services)?;
+    let mut options =
+        UpOptions { services: create.services.clone(), no_start: true, ..make_options(args, &create.make, &project)? };
+    options.to_be_built = build::before(context, args, &project, &create.services, false, &create.make).await?;
+    if args.dry_run {
+        return plan(context, args, &project, options).await;
+    }
+    apply(context, &quiet_pull(args, &create.make), "create", &project, options).await?;
+    Ok(Exit::OK)
+}
+
+/// `hoist compose scale`: an `up` of these services that changes only their number of containers.
+#[hoist_toolbox::boxed(local)]
+pub async fn scale(context: &Context, args: &ProjectArgs, scale: &ScaleArgs) -> Outcome {
+    let services: Vec<String> = scale.scale.iter().map(|(service, _)| service.clone()).collect_vec();
+    let project = project::load_for(context, args, &services)?;
+    let options = UpOptions {
+        services,
+        no_deps: scale.no_deps,
+        no_recreate: true,
+        scale: scale.scale.iter().cloned().collect(),
+        ..UpOptions::default()
+    };
+    if args.dry_run {
+        return plan(context, args, &project, options).await;
+    }
+    apply(context, args, "scale", &project, options).await?;
+    Ok(Exit::OK)
+}
+
+/// Starts services as a step of another command.
+#[hoist_toolbox::boxed(local)]
+pub async fn apply(
+    context: &Context,
+    args: &ProjectArgs,
+    title: &'static str,
+    project: &Project,
+    options: UpOptions,
+) -> Result<follow::Ended, Failure> {
+    let Some((project, options)) = with_providers(context, args, project, options).await? else {
+        return Ok(follow::Ended::default());
+    };
+    let project = &project;
+    let request = request(context, project, with_orphans(project, options)?).await?;
+    let path = format!("/hoist/v1/projects/{}/up", path_segment(&project.name));
+    follow::follow(context, args, title, context.client.post(path).json(&request)?).await
+}
+
+/// Brings up the services that other programs manage, and returns what is left for the daemon; `None` if only such
+/// services were chosen.
+async fn with_providers(
+    context: &Context,
+    args: &ProjectArgs,
+    project: &Project,
+    mut options: UpOptions,
+) -> Result<Option<(Project, UpOptions)>, Failure> {
+    let dependents = if options.no_deps { Dependents::Alone } else { Dependents::WithDependencies };
+    let chosen = options.services.len();
+    let left = providers::up(context, args, project, &options.services, dependents).await?;
+    options.services.retain(|name| left.services.contains_key(name) || left.disabled_services.contains_key(name));
+    Ok((chosen == 0 || !options.services.is_empty()).then_some((left, options)))
+}
+
+/// Applies Compose's variables for orphans.
+fn with_orphans(project: &Project, options: UpOptions) -> Result<UpOptions, Failure> {
+    let orphans = Orphans::of(options.remove_orphans, project)?;
+    let (remove_orphans, ignore_orphans) = (orphans == Orphans::Remove, orphans == Orphans::Ignore);
+    Ok(UpOptions { remove_orphans, ignore_orphans, ..options })
+}
+
+/// Returns the request to the daemon: the project's definition, and the details that only this machine knows.
+#[hoist_toolbox::boxed(local)]
+pub async fn request(context: &Context, project: &Project, options: UpOptions) -> Result<UpRequest, Failure> {
+    let mut project = project.clone();
+    api_socket::apply(context, &mut project)?;
+    let project = &project;
+    Ok(UpRequest {
+        project: json::to_value(&project)?,
+        options,
+        credentials: credentials_of(context, project)?,
+        files: read_files(project).await,
+        own_paths: own_paths(project),
+        ..UpRequest::default()
+    })
+}
+
+/// Returns the user's credentials for the registries of the project's images.
+fn credentials_of(context: &Context, project: &Project) -> Result<SortedMap<String, String>, Failure> {
+    let mut by_registry: SortedMap<String, Option<String>> = SortedMap::new();
+    let mut by_image = SortedMap::new();
+    for service in project.services.values() {
+        let steps = service.pre_start.iter().filter_map(|step| step.image.clone());
+        for image in steps.chain([project.image_of(service)]) {
+            let registry = credentials::registry_of(&image).to_owned();
+            if !by_registry.contains_key(&registry) {
+                by_registry.insert(registry.clone(), credentials::header_for(context, &image)?);
+            }
+            if let Some(Some(header)) = by_registry.get(&registry) {
+                by_image.insert(image, header.clone());
+            }
+        }
+    }
+    Ok(by_image)
+}
+
+async fn plan(context: &Context, args: &ProjectArgs, project: &Project, options: UpOptions) -> Outcome {
+    let Some((project, options)) = with_providers(context, args, project, options).await? else { return Ok(Exit::OK) };
+    let project = &project;
+    let request = request(context, project, with_orphans(project, options)?).await?;
+    let path = format!("/hoist/v1/projects/{}/plan", path_segment(&project.name));
+    let plan: Plan = context.client.post(path).json(&request)?.read().await?;
+    if plan.is_empty() {
+        context.printer.say("nothing to do");
+    }
+    context.printer.text(plan.to_string())?;
+    Ok(Exit::OK)
+}
+
+fn make_options(args: &ProjectArgs, make: &MakeArgs, project: &Project) -> Result<UpOptions, Failure> {
+    let scale: SortedMap<String, u32> = make.scale.iter().cloned().collect();
+    check_names(project, &scale.keys().cloned().collect_vec())?;
+    Ok(UpOptions {
+        force_recreate: make.force_recreate,
+        no_recreate: make.no_recreate,
+        remove_orphans: make.remove_orphans,
+        pull: make.pull.policy(),
+        parallel: Some(args.at_once()).filter(|limit| *limit < usize::MAX),
+        scale,
+        ..UpOptions::default()
+    })
+}
+
+fn refuse_up(up: &UpArgs) -> Result<(), Failure> {
+    if up.menu == Some(true) {
+        return Err(Failure::usage("--menu is not supported yet"));
+    }
+    Ok(())
+}
+
+fn quiet_pull(args: &ProjectArgs, make: &MakeArgs) -> ProjectArgs {
+    let mut args = args.clone();
+    if make.quiet_pull {
+        args.progress = Some(Mode::Quiet);
+    }
+    args
+}
+
+pub fn check_names(project: &Project, names: &[String]) -> Result<(), Failure> {
+    for name in names {
+        if !project.services.contains_key(name) && !project.disabled_services.contains_key(name) {
+            return Err(project::no_such_service(name, Some(project)));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the services whose output is shown.
+fn attached_services(project: &Project, up: &UpArgs) -> Vec<String> {
+    let mut wanted: Vec<String> = if !up.attach.is_empty() {
+        up.attach.clone()
+    } else if up.services.is_empty() || up.attach_dependencies {
+        project.services.keys().cloned().collect_vec()
+    } else {
+        up.services.clone()
+    };
+    wanted.retain(|name| {
+        let service = project.services.get(name).or_else(|| project.disabled_services.get(name));
+        !up.no_attach.contains(name)
+            && (up.attach.contains(name) || service.is_none_or(|service| service.attach != Some(false)))
+    });
+    wanted
+}
+
+/// Returns the address of the connected node if it is in a cluster, and the loopback address otherwise.
+async fn address(context: &Context) -> String {
+    let info: serde_json::Value = context.client.get("/info").read().await.unwrap_or_default();
+    let address = info["Swarm"]["NodeAddr"].as_str().filter(|address| !address.is_empty());
+    let address = address.unwrap_or("127.0.0.1");
+    if address.contains(':') { format!("[{address}]") } else { address.to_owned() }
+}
+
+/// Prints the address of each published port.
+async fn say_where(context: &Context, project: &Project, ready: &[ServiceReady]) {
+    if ready.iter().all(|service| service.ports.is_empty()) {
+        return;
+    }
+    // Daemons of earlier releases do not have this endpoint.
+    let warnings: Vec<String> = context.client.get("/hoist/v1/network/warnings").read().await.unwrap_or_default();
+    for warning in warnings {
+        context.printer.warn(&warning);
+    }
+    let own = address(context).await;
+    for service in ready {
+        let mut places: Vec<String> = Vec::new();
+        for port in &service.ports {
+            let host = match port.host_ip {
+                address if address.is_unspecified() => own.clone(),
+                std::net::IpAddr::V4(address) => address.to_string(),
+                std::net::IpAddr::V6(address) => format!("[{address}]"),
+            };
+            let place = match (port.protocol, looks_like_web(project, &service.name, port.container_port)) {
+                (hoist_proto::spec::Protocol::Tcp, true) => format!("http://{host}:{}/", port.host_port),
+                (protocol, _) => format!("{host}:{}/{protocol}", port.host_port),
+            };
+            if !places.contains(&place) {
+                places.push(place);
+            }
+        }
+        if !places.is_empty() {
+            context.printer.say(format!(" {}  {}", context.printer.paint(&service.name, "1"), places.join("  ")));
+        }
+    }
+}
+
+/// Returns whether a port uses HTTP, according to the file or to its well-known number.
+fn looks_like_web(project: &Project, service: &str, container_port: u16) -> bool {
+    let said = project.services.get(service).and_then(|service| {
+        service.ports.iter().find(|port| port.target == container_port).and_then(|port| port.app_protocol.as_deref())
+    });
+    match said {
+        Some(protocol) => protocol.starts_with("http"),
+        None => matches!(container_port, 80 | 3000 | 5000 | 8000 | 8080 | 8888 | 9090),
+    }
+}

@@ -1,0 +1,399 @@
+//! Creates and unpacks the archives of `hoist cp`.
+//!
+//! Archives from containers are not trusted: nothing is written outside the destination.
+
+use std::{
+    ffi::OsString,
+    io::{self, Read, Write},
+    os::unix::fs::{FileTypeExt, MetadataExt},
+    path::{Component, Path, PathBuf},
+};
+
+use bytes::{Buf, Bytes};
+use fs_err::os::unix::fs::OpenOptionsExt;
+use hoist_cli_base::failure::Failure;
+use hoist_toolbox::{Collect, Order};
+use rustix::fs::{CWD, FileType, Mode};
+use tokio::sync::mpsc;
+
+use super::cp::ends_as_directory;
+
+/// The files to pack.
+#[derive(Debug, Clone)]
+pub struct Packed {
+    pub source: PathBuf,
+    /// The name of the top entry in the archive; `None` for the contents of a directory.
+    pub name: Option<OsString>,
+    /// Whether to follow `source` if it is a symbolic link.
+    pub follow: bool,
+    /// Whether to keep the files' owners.
+    pub archive_ids: bool,
+}
+
+/// The files to copy, and their destination in the container.
+#[derive(Debug, Clone)]
+pub struct Plan {
+    pub packed: Packed,
+    pub directory: String,
+}
+
+/// Determines names by Docker's rules: a file copied to an existing directory keeps its name, and one copied to a new
+/// path gets that name. `DIR/.` copies the contents of a directory.
+pub fn plan(source: &Path, follow: bool, to: &str, is_dir: bool, exists: bool) -> Result<Plan, Failure> {
+    let text = source.as_os_str().to_string_lossy();
+    let meta =
+        if follow || ends_as_directory(&text) { fs_err::metadata(source)? } else { fs_err::symlink_metadata(source)? };
+    let contents = text.ends_with("/.") || text == ".";
+    let packed = |name| Packed { source: source.to_owned(), name, follow, archive_ids: false };
+    if exists && !is_dir && meta.is_dir() {
+        return Err(Failure::new(format!("cannot copy the directory {text} to {to}, which is not a directory")));
+    }
+    if is_dir {
+        let name = if contents { None } else { Some(base(source)?) };
+        return Ok(Plan { packed: packed(name), directory: to.to_owned() });
+    }
+    if !exists && ends_as_directory(to) && !meta.is_dir() {
+        return Err(Failure::new(format!("there is no directory {to} in the container")));
+    }
+    let trimmed = to.trim_end_matches('/');
+    let (parent, name) = trimmed.rsplit_once('/').unwrap_or(("/", trimmed));
+    let parent = if parent.is_empty() { "/" } else { parent };
+    Ok(Plan { packed: packed(Some(name.into())), directory: parent.to_owned() })
+}
+
+fn base(source: &Path) -> Result<OsString, Failure> {
+    if let Some(name) = source.file_name() {
+        return Ok(name.to_owned());
+    }
+    let whole = fs_err::canonicalize(source)?;
+    whole
+        .file_name()
+        .map(OsString::from)
+        .ok_or_else(|| Failure::new("cannot copy the root directory itself").hint("use /. to copy its contents"))
+}
+
+/// The result of packing.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Sent {
+    pub bytes: u64,
+    /// Sockets, which are useless without the process that created them.
+    pub left_out: Vec<PathBuf>,
+}
+
+/// Packs files on another thread. Returns a reader for the archive, and a handle for the result.
+pub fn pack(packed: Packed) -> (tokio::io::DuplexStream, hoist_toolbox::task::Blocking<io::Result<Sent>>) {
+    let (reader, writer) = tokio::io::duplex(256 << 10);
+    let bridge = tokio_util::io::SyncIoBridge::new(writer);
+    let handle = hoist_toolbox::task::spawn_blocking(move || {
+        let mut builder = tar::Builder::new(Counted { inner: bridge, bytes: 0 });
+        builder.follow_symlinks(false);
+        let whole = if packed.follow { fs_err::canonicalize(&packed.source)? } else { packed.source.clone() };
+        let top = match &packed.name {
+            Some(name) => PathBuf::from(name),
+            None => PathBuf::from("."),
+        };
+        let left_out = append(&mut builder, &whole, &top, packed.archive_ids)?;
+        let counted = builder.into_inner()?;
+        let bytes = counted.bytes;
+        let mut bridge = counted.inner;
+        bridge.shutdown()?;
+        Ok(Sent { bytes, left_out })
+    });
+    (reader, handle)
+}
+
+/// Appends a file, or a directory with its contents. Returns the files that were left out.
+fn append<W: Write>(builder: &mut tar::Builder<W>, from: &Path, to: &Path, ids: bool) -> io::Result<Vec<PathBuf>> {
+    let mut left_out = Vec::new();
+    // A stack, with the next entry at the end.
+    let mut left = vec![(from.to_owned(), to.to_owned())];
+    while let Some((path, name)) = left.pop() {
+        let meta = fs_err::symlink_metadata(&path)?;
+        let kind = meta.file_type();
+        if kind.is_socket() {
+            if path == from {
+                let why = format!("{}: a socket cannot be copied", path.display());
+                return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+            }
+            left_out.push(path);
+            continue;
+        }
+        let mut header = tar::Header::new_gnu();
+        header.set_metadata(&meta);
+        if !ids {
+            header.set_uid(0);
+            header.set_gid(0);
+        }
+        if kind.is_file() {
+            // Do not block if the file was replaced by a named pipe meanwhile.
+            let nonblocking = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
+            let file = fs_err::OpenOptions::new().read(true).custom_flags(nonblocking).open(&path)?;
+            header.set_size(meta.len());
+            // If the file grows meanwhile, ignore the new data, which would corrupt the archive.
+            builder.append_data(&mut header, name, file.take(meta.len()))?;
+            continue;
+        }
+        header.set_size(0);
+        if kind.is_symlink() {
+            builder.append_link(&mut header, name, fs_err::read_link(&path)?)?;
+            continue;
+        }
+        if kind.is_char_device() || kind.is_block_device() {
+            header.set_device_major(rustix::fs::major(meta.rdev()))?;
+            header.set_device_minor(rustix::fs::minor(meta.rdev()))?;
+        }
+        builder.append_data(&mut header, &name, io::empty())?;
+        if kind.is_dir() {
+            let mut entries = fs_err::read_dir(&path)?.try_collect_vec()?;
+            entries.order_by_key(|entry| std::cmp::Reverse(entry.file_name()));
+            left.extend(entries.into_iter().map(|entry| (entry.path(), name.join(entry.file_name()))));
+        }
+    }
+    Ok(left_out)
+}
+
+struct Counted<W> {
+    inner: W,
+    bytes: u64,
+}
+
+impl<W: Write> Write for Counted<W> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        let written = self.inner.write(data)?;
+        self.bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}
+
+/// Lets a thread read the data that an asynchronous task sends.
+pub struct ChannelReader {
+    receiver: mpsc::Receiver<io::Result<Bytes>>,
+    current: Bytes,
+}
+
+impl ChannelReader {
+    pub fn new(receiver: mpsc::Receiver<io::Result<Bytes>>) -> Self {
+        Self { receiver, current: Bytes::new() }
+    }
+}
+
+impl Read for ChannelReader {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.current.is_empty() {
+            match self.receiver.blocking_recv() {
+                Some(data) => self.current = data?,
+                None => return Ok(0),
+            }
+        }
+        let length = out.len().min(self.current.len());
+        self.current.copy_to_slice(&mut out[..length]);
+        Ok(length)
+    }
+}
+
+/// Unpacks an archive with a single top-level entry. Returns the number of bytes.
+pub fn unpack(reader: impl Read, to: &Path, contents: bool, owners: bool) -> Result<u64, Failure> {
+    let text = to.as_os_str().to_string_lossy().into_owned();
+    let is_dir = fs_err::metadata(to).is_ok_and(|meta| meta.is_dir());
+    let exists = is_dir || fs_err::symlink_metadata(to).is_ok();
+    let mut archive = tar::Archive::new(reader);
+    archive.set_preserve_permissions(true);
+    archive.set_preserve_ownerships(owners);
+    let mut bytes = 0;
+    let mut placed: Option<(PathBuf, PathBuf)> = None;
+    let mut late = Vec::new();
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        let name = entry.path()?.into_owned();
+        bytes += entry.size();
+        if placed.is_none() {
+            let top: PathBuf = name.components().take(1).collect();
+            let directory = entry.header().entry_type().is_dir();
+            if directory && exists && !is_dir {
+                return Err(Failure::new(format!("cannot copy a directory to {text}, which is not a directory")));
+            }
+            if !directory && !exists && ends_as_directory(&text) {
+                return Err(Failure::new(format!("there is no directory {text}")));
+            }
+            // In an existing directory, the entry keeps its name; otherwise it gets the given name.
+            let (root, target) = if is_dir && (!contents || !directory) {
+                (to.to_owned(), PathBuf::from(top.file_name().unwrap_or_default()))
+            } else if is_dir || directory {
+                fs_err::create_dir_all(to)?;
+                (to.to_owned(), PathBuf::new())
+            } else {
+                let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+                (parent.to_owned(), PathBuf::from(to.file_name().unwrap_or_default()))
+            };
+            placed = Some((root, target));
+        }
+        let Some((root, target)) = &placed else { continue };
+        let rest: PathBuf = name.components().filter(|part| !matches!(part, Component::CurDir)).skip(1).collect();
+        // Joining an empty path would add a slash.
+        let relative = if rest.as_os_str().is_empty() { target.clone() } else { target.join(rest) };
+        if relative.components().any(|part| !matches!(part, Component::Normal(_))) {
+            return Err(Failure::new(format!("unsafe path in the archive: {}", name.display())));
+        }
+        let place = root.join(&relative);
+        guard(root, &relative)?;
+        if entry.header().entry_type().is_dir() {
+            fs_err::create_dir_all(&place)?;
+            // Set modes last, because a directory without write permission could not be filled.
+            late.push((place, entry.header().mode().unwrap_or(0o755), entry.header().mtime().unwrap_or(0)));
+            continue;
+        }
+        if entry.header().entry_type().is_hard_link() {
+            let link = entry.link_name()?.map(std::borrow::Cow::into_owned).unwrap_or_default();
+            let rest: PathBuf = link.components().filter(|part| !matches!(part, Component::CurDir)).skip(1).collect();
+            let original = if rest.as_os_str().is_empty() { target.clone() } else { target.join(rest) };
+            guard(root, &original)?;
+            let _ = fs_err::remove_file(&place);
+            fs_err::hard_link(root.join(original), &place)?;
+            continue;
+        }
+        if let Some(kind) = special(entry.header().entry_type()) {
+            make_node(&place, kind, entry.header())?;
+            continue;
+        }
+        entry.set_preserve_mtime(true);
+        entry.unpack(&place)?;
+    }
+    use std::os::unix::fs::PermissionsExt;
+    for (directory, mode, _) in late.into_iter().rev() {
+        fs_err::set_permissions(&directory, std::fs::Permissions::from_mode(mode & 0o7777))?;
+    }
+    Ok(bytes)
+}
+
+/// Returns the type of a special file.
+fn special(kind: tar::EntryType) -> Option<FileType> {
+    match kind {
+        tar::EntryType::Fifo => Some(FileType::Fifo),
+        tar::EntryType::Char => Some(FileType::CharacterDevice),
+        tar::EntryType::Block => Some(FileType::BlockDevice),
+        _ => None,
+    }
+}
+
+fn make_node(place: &Path, kind: FileType, header: &tar::Header) -> Result<(), Failure> {
+    let _ = fs_err::remove_file(place);
+    let number = |part: Option<u32>| part.unwrap_or(0);
+    let device = rustix::fs::makedev(number(header.device_major()?), number(header.device_minor()?));
+    let mode = Mode::from_raw_mode(header.mode()? & 0o7777);
+    rustix::fs::mknodat(CWD, place, kind, mode, device)
+        .map_err(|error| Failure::new(format!("cannot create the special file {}: {error}", place.display())))
+}
+
+/// Creates the parent directories, and refuses symbolic links among them, which could point outside.
+fn guard(root: &Path, relative: &Path) -> Result<(), Failure> {
+    let mut path = root.to_owned();
+    let Some(parents) = relative.parent() else { return Ok(()) };
+    for part in parents.components() {
+        path.push(part);
+        match fs_err::symlink_metadata(&path) {
+            Ok(meta) if meta.is_symlink() => {
+                return Err(Failure::new(format!("refusing to write through the symbolic link {}", path.display())));
+            }
+            Ok(_) => {}
+            Err(err) if err.kind() == io::ErrorKind::NotFound => {
+                fs_err::create_dir(&path)?;
+            }
+            Err(err) => return Err(err.into()),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn archive(entries: &[(&str, Option<&str>)]) -> Vec<u8> {
+        let mut builder = tar::Builder::new(Vec::new());
+        for (name, contents) in entries {
+            let mut header = tar::Header::new_gnu();
+            let bytes = &mut header.as_old_mut().name;
+            bytes[..name.len()].copy_from_slice(name.as_bytes());
+            header.set_mode(0o755);
+            header.set_size(contents.map_or(0, str::len) as u64);
+            header.set_entry_type(if contents.is_some() { tar::EntryType::Regular } else { tar::EntryType::Directory });
+            header.set_cksum();
+            builder.append(&header, contents.unwrap_or_default().as_bytes()).unwrap();
+        }
+        builder.into_inner().unwrap()
+    }
+
+    #[test]
+    fn names_follow_docker_rules() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        let tree = archive(&[("etc", None), ("etc/a", Some("1"))]);
+        unpack(&tree[..], dir.path(), false, false).unwrap();
+        assert_eq!(fs_err::read_to_string(at("etc/a")).unwrap(), "1");
+        unpack(&tree[..], &at("new"), false, false).unwrap();
+        assert_eq!(fs_err::read_to_string(at("new/a")).unwrap(), "1");
+        unpack(&tree[..], &at("new"), true, false).unwrap();
+        assert!(!at("new/etc").exists());
+        let file = archive(&[("passwd", Some("x"))]);
+        unpack(&file[..], &at("renamed"), false, false).unwrap();
+        assert_eq!(fs_err::read_to_string(at("renamed")).unwrap(), "x");
+        assert!(unpack(&file[..], &at("nowhere/"), false, false).is_err());
+        assert!(unpack(&tree[..], &at("renamed"), false, false).is_err());
+    }
+
+    #[test]
+    fn nothing_is_written_outside() {
+        let dir = tempfile::tempdir().unwrap();
+        let inside = dir.path().join("in");
+        fs_err::create_dir(&inside).unwrap();
+        let escape = archive(&[("a", None), ("a/../../out", Some("x"))]);
+        assert!(unpack(&escape[..], &inside, false, false).is_err());
+        std::os::unix::fs::symlink(dir.path(), inside.join("link")).unwrap();
+        let through = archive(&[("link", None), ("link/out", Some("x"))]);
+        assert!(unpack(&through[..], &inside, false, false).is_err());
+        assert!(!dir.path().join("out").exists());
+    }
+
+    #[test]
+    fn pipes_come_along_and_sockets_are_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let from = dir.path().join("from");
+        let deep = from.join(vec!["d"; 1000].join("/"));
+        fs_err::create_dir_all(&deep).unwrap();
+        fs_err::write(from.join("z"), "last").unwrap();
+        rustix::fs::mknodat(CWD, from.join("pipe"), FileType::Fifo, Mode::from_raw_mode(0o600), 0).unwrap();
+        let _socket = std::os::unix::net::UnixListener::bind(from.join("socket")).unwrap();
+        let mut builder = tar::Builder::new(Vec::new());
+        assert_eq!(append(&mut builder, &from, Path::new("top"), false).unwrap(), [from.join("socket")]);
+        let packed = builder.into_inner().unwrap();
+        unpack(&packed[..], &dir.path().join("to"), false, false).unwrap();
+        let to = |name: &str| fs_err::symlink_metadata(dir.path().join("to").join(name));
+        assert!(to("pipe").unwrap().file_type().is_fifo() && to("z").unwrap().len() == 4 && to("socket").is_err());
+        assert!(to(&vec!["d"; 1000].join("/")).unwrap().is_dir());
+        let mut builder = tar::Builder::new(Vec::new());
+        let alone = append(&mut builder, &from.join("socket"), Path::new("top"), false).unwrap_err();
+        assert!(alone.to_string().ends_with("a socket cannot be copied"), "{alone}");
+    }
+
+    #[test]
+    fn plans() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("f");
+        fs_err::write(&file, "x").unwrap();
+        let plan_of = |from: &Path, to: &str, is_dir, exists| {
+            plan(from, false, to, is_dir, exists)
+                .map(|plan| (plan.directory, plan.packed.name))
+                .map_err(|err| err.message)
+        };
+        assert_eq!(plan_of(&file, "/tmp", true, true), Ok(("/tmp".into(), Some("f".into()))));
+        assert_eq!(plan_of(&file, "/tmp/g", false, false), Ok(("/tmp".into(), Some("g".into()))));
+        assert_eq!(plan_of(&file, "/g", false, true), Ok(("/".into(), Some("g".into()))));
+        assert!(plan_of(&file, "/tmp/no/", false, false).is_err());
+        assert_eq!(plan_of(&dir.path().join("."), "/tmp", true, true), Ok(("/tmp".into(), None)));
+        assert!(plan_of(dir.path(), "/etc/passwd", false, true).is_err());
+    }
+}

@@ -1,0 +1,213 @@
+//! `hoist cp`
+
+use std::path::{Path, PathBuf};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use hoist_args::container::CpArgs;
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::{ClientError, reader_body},
+    failure::Failure,
+};
+use hoist_docker::dto::container::PathStat;
+use hoist_toolbox::json;
+use hoist_toolbox::task;
+use http_body_util::BodyExt;
+use tokio::sync::mpsc;
+
+use hoist_proto::unit;
+
+use crate::container::{
+    archive::{self, Packed},
+    export, hints, path,
+};
+
+/// The source or the destination of a copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum End {
+    Container {
+        name: String,
+        path: String,
+    },
+    Here(PathBuf),
+    /// `-`: a tar archive on standard input or output.
+    Stream,
+}
+
+/// Parses `CONTAINER:PATH`, a local path, or `-`. A colon after a slash or a dot belongs to a local path.
+fn end(text: &str) -> End {
+    if text == "-" {
+        return End::Stream;
+    }
+    match text.split_once(':') {
+        Some((name, path)) if !name.is_empty() && !name.starts_with(['.', '/']) => {
+            End::Container { name: name.to_owned(), path: path.to_owned() }
+        }
+        _ => End::Here(text.into()),
+    }
+}
+
+/// Returns whether a path is a directory, for which Go's mode has a bit.
+fn is_dir(stat: &PathStat) -> bool {
+    stat.mode & (1 << 31) != 0
+}
+
+/// Returns whether a path is a symbolic link, for which Go's mode has a bit.
+fn is_link(stat: &PathStat) -> bool {
+    stat.mode & (1 << 27) != 0
+}
+
+/// Copies files out of a container or into one.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: CpArgs) -> Outcome {
+    match (end(&args.source), end(&args.destination)) {
+        (End::Container { .. }, End::Container { .. }) => {
+            Err(Failure::new("copying from one container to another is not supported")
+                .hint("copy to a local file first"))
+        }
+        (End::Container { name, path }, to) => out_of(cx, &args, &name, &path, to).await,
+        (from, End::Container { name, path }) => into(cx, &args, from, &name, &path).await,
+        _ => Err(Failure::new("either the source or the destination must be in a container")
+            .hint("write it as CONTAINER:PATH")),
+    }
+}
+
+async fn out_of(cx: &Context, args: &CpArgs, name: &str, from: &str, to: End) -> Outcome {
+    if from.is_empty() {
+        return Err(Failure::new("the path in the container is missing"));
+    }
+    let mut from = from.to_owned();
+    if args.follow_link {
+        let (stat, _) = stat(cx, name, &from).await?;
+        if let Some(stat) = stat.filter(is_link) {
+            from = stat.link_target;
+        }
+    }
+    let request = cx.client.get(path(name, "archive")).query("path", &from);
+    let response = match request.send().await {
+        Ok(response) => response,
+        Err(err) => return Err(hints::containers(cx, err.into(), name).await),
+    };
+    let to = match to {
+        End::Here(to) => to,
+        _ => {
+            export::check(cx, None)?;
+            return export::write(cx, response, None).await;
+        }
+    };
+    // A path that ends in `/.` selects only the contents of the directory.
+    let contents = from.ends_with("/.") || from == ".";
+    let (sender, receiver) = mpsc::channel::<Result<Bytes, std::io::Error>>(8);
+    let owners = args.archive;
+    let unpacking = task::spawn_blocking({
+        let to = to.clone();
+        move || archive::unpack(archive::ChannelReader::new(receiver), &to, contents, owners)
+    });
+    let mut body = response.into_body();
+    while let Some(frame) = body.frame().await {
+        let data = match frame {
+            Ok(frame) => frame.into_data().map_err(|_| std::io::Error::other("trailers")),
+            Err(err) => Err(std::io::Error::other(ClientError::Broken(err))),
+        };
+        if sender.send(data).await.is_err() {
+            break;
+        }
+    }
+    drop(sender);
+    let bytes = unpacking.await.map_err(|_| Failure::new("unpacking the archive failed unexpectedly"))??;
+    say(cx, args, bytes, &to.display().to_string());
+    Ok(Exit::OK)
+}
+
+async fn into(cx: &Context, args: &CpArgs, from: End, name: &str, to: &str) -> Outcome {
+    if to.is_empty() {
+        return Err(Failure::new("the path in the container is missing"));
+    }
+    let (mut found, container) = stat(cx, name, to).await?;
+    let mut to = to.to_owned();
+    // If the destination is a link, copy to its target.
+    if let Some(stat) = found.clone().filter(is_link) {
+        to = stat.link_target;
+        found = self::stat(cx, name, &to).await?.0;
+    }
+    let into_dir = found.as_ref().is_some_and(is_dir);
+    let put = |directory: &str| {
+        cx.client
+            .put(path(&container, "archive"))
+            .query("path", directory)
+            .query("noOverwriteDirNonDir", "true")
+            .flag("copyUIDGID", args.archive)
+    };
+    let from = match from {
+        End::Here(from) => from,
+        _ => {
+            if !into_dir {
+                return Err(Failure::new(format!("{name}:{to} must be a directory to extract an archive there")));
+            }
+            put(&to).stream(reader_body(tokio::io::stdin()), "application/x-tar").done().await?;
+            return Ok(Exit::OK);
+        }
+    };
+    let plan = archive::plan(&from, args.follow_link, &to, into_dir, found.is_some())?;
+    let (reader, packing) = archive::pack(Packed { archive_ids: args.archive, ..plan.packed });
+    let sent = put(&plan.directory).stream(reader_body(reader), "application/x-tar").done().await;
+    let packed = packing.await.map_err(|_| Failure::new("packing the files failed unexpectedly"))?;
+    // The reason why packing stopped is more helpful than the lost connection.
+    let packed = match (packed, sent) {
+        (Err(err), _) if err.kind() != std::io::ErrorKind::BrokenPipe => return Err(err.into()),
+        (_, Err(err)) => return Err(err.into()),
+        (packed, Ok(())) => packed?,
+    };
+    for path in &packed.left_out {
+        cx.printer.warn(format!("skipped {}: sockets cannot be copied", path.display()));
+    }
+    say(cx, args, packed.bytes, &format!("{name}:{to}"));
+    Ok(Exit::OK)
+}
+
+/// Returns the metadata of a path if it exists, and the container's name as the daemon knows it.
+async fn stat(cx: &Context, name: &str, at: &str) -> Result<(Option<PathStat>, String), Failure> {
+    let response = match cx.client.head(path(name, "archive")).query("path", at).send().await {
+        Ok(response) => response,
+        Err(err) if err.status() == Some(404) => {
+            // Either the path or the container does not exist; only the latter is an error here.
+            return match cx.client.get(path(name, "json")).done().await {
+                Ok(()) => Ok((None, name.to_owned())),
+                Err(err) => Err(hints::containers(cx, err.into(), name).await),
+            };
+        }
+        Err(err) => return Err(err.into()),
+    };
+    let stat = response
+        .headers()
+        .get("x-docker-container-path-stat")
+        .and_then(|value| STANDARD.decode(value.as_bytes()).ok())
+        .and_then(|json| json::from_slice(&json).ok());
+    Ok((stat, name.to_owned()))
+}
+
+fn say(cx: &Context, args: &CpArgs, bytes: u64, to: &str) {
+    if !args.quiet && cx.printer.err_is_terminal() {
+        cx.printer.say(format!("Successfully copied {} to {to}", unit::format_bytes_short(bytes)));
+    }
+}
+
+/// Returns whether a path refers to the contents of a directory, or must be a directory.
+pub fn ends_as_directory(path: &str) -> bool {
+    path.ends_with('/') || path.ends_with("/.") || path == "." || Path::new(path).ends_with("..")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ends() {
+        assert_eq!(end("web:/etc"), End::Container { name: "web".into(), path: "/etc".into() });
+        assert_eq!(end("./web:/etc"), End::Here("./web:/etc".into()));
+        assert_eq!(end("/a:b"), End::Here("/a:b".into()));
+        assert_eq!(end("file"), End::Here("file".into()));
+        assert_eq!(end("-"), End::Stream);
+    }
+}

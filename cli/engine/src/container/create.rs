@@ -1,0 +1,115 @@
+//! `hoist create`, and the functions that it shares with `run`.
+
+use std::{
+    io::Write,
+    path::{Path, PathBuf},
+};
+
+use hoist_args::create::{CreateArgs, CreateFlags, PullWhen};
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::Host,
+    failure::Failure,
+    progress::Mode,
+    spec::{self, Surroundings},
+};
+use hoist_docker::dto::container::Created;
+
+use crate::{
+    container::{hints, in_job},
+    image::pull,
+};
+
+/// Refuses flags that refer to this machine's users and directories if the daemon may be on another one.
+pub fn here_only(cx: &Context, flags: &CreateFlags) -> Result<(), Failure> {
+    if flags.process.as_me && !matches!(cx.client.host(), Host::Unix(_)) {
+        let host = cx.client.host();
+        return Err(Failure::usage(format!(
+            "--as-me requires a daemon on this machine, but {host} may be on another one"
+        )));
+    }
+    Ok(())
+}
+
+/// Creates a container and prints its id.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: CreateArgs) -> Outcome {
+    let flags = &args.create;
+    here_only(cx, flags)?;
+    let mut config = spec::container(flags, &Surroundings::real())?;
+    in_job::adapt(cx, &mut config, flags.lifecycle.pull).await?;
+    let mut cid_file = CidFile::claim(flags.lifecycle.cidfile.as_deref())?;
+    let platform = flags.lifecycle.platform.as_deref();
+    let mode = if flags.lifecycle.quiet { Mode::Quiet } else { Mode::Auto };
+    if flags.lifecycle.pull == PullWhen::Always {
+        pull::fetch(cx, &config.image, platform, mode).await?;
+    }
+    let create = async || {
+        let request = cx
+            .client
+            .post("/containers/create")
+            .query_opt("name", flags.lifecycle.name.as_deref())
+            .query_opt("platform", platform)
+            .json(&config)?;
+        request.answer::<Created>().await.map_err(Failure::from)
+    };
+    let created = match create().await {
+        Err(failure) if failure.is_not_found() && flags.lifecycle.pull == PullWhen::Missing && is_image(&failure) => {
+            cx.printer.say(format!("image {} not found locally; pulling it", config.image));
+            if let Err(failure) = pull::fetch(cx, &config.image, platform, mode).await {
+                return Err(hints::images(cx, failure, &config.image).await);
+            }
+            create().await
+        }
+        other => other,
+    };
+    let created = match created {
+        Ok(created) => created,
+        Err(failure) => return Err(hints::images(cx, failure, &config.image).await),
+    };
+    for warning in &created.warnings {
+        cx.printer.warn(warning);
+    }
+    cid_file.write(&created.id)?;
+    cx.printer.line(created.id)?;
+    Ok(Exit::OK)
+}
+
+/// Returns whether the image is missing: a 404 may also be about a network or volume.
+fn is_image(failure: &Failure) -> bool {
+    failure.message.to_lowercase().contains("image")
+}
+
+/// The file for `--cidfile`. It is created first, so that an existing file prevents everything else, and removed if
+/// there is no ID to write.
+#[derive(Debug, Default)]
+pub struct CidFile(Option<(PathBuf, fs_err::File)>);
+
+impl CidFile {
+    pub fn claim(path: Option<&Path>) -> Result<Self, Failure> {
+        let Some(path) = path else { return Ok(Self(None)) };
+        match fs_err::OpenOptions::new().write(true).create_new(true).open(path) {
+            Ok(file) => Ok(Self(Some((path.to_owned(), file)))),
+            Err(err) if err.kind() == std::io::ErrorKind::AlreadyExists => Err(Failure::usage(format!(
+                "--cidfile: {} already exists; another container may be using it",
+                path.display()
+            ))),
+            Err(err) => Err(Failure::usage(format!("--cidfile: {err}"))),
+        }
+    }
+
+    pub fn write(&mut self, id: &str) -> Result<(), Failure> {
+        if let Some((_, mut file)) = self.0.take() {
+            file.write_all(id.as_bytes())?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for CidFile {
+    fn drop(&mut self) {
+        if let Some((path, _)) = self.0.take() {
+            let _ = fs_err::remove_file(path);
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! `hoist run`: creates, starts, attaches and waits on a single connection.
+
+use hoist_args::create::{CreateFlags, PullWhen, RunArgs};
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::Upgraded,
+    credentials,
+    failure::Failure,
+    progress::{Mode, Transfer},
+    spec::{self, SpecError, Surroundings},
+    stream::{DetachKeys, End, Events, Session, Wire, terminal},
+};
+use hoist_docker::dto::image::Progress;
+use hoist_toolbox::json;
+use serde_json::{Value, json};
+
+use crate::container::{
+    create::{CidFile, here_only},
+    hints, in_job,
+};
+
+/// Runs a new container.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: RunArgs) -> Outcome {
+    let flags = &args.create;
+    here_only(cx, flags)?;
+    let mut config = spec::container(flags, &Surroundings::real())?;
+    in_job::adapt(cx, &mut config, flags.lifecycle.pull).await?;
+    let detach_keys = DetachKeys::parse(args.detach_keys.as_deref())?;
+    if args.detach {
+        if !flags.process.attach.is_empty() {
+            return Err(SpecError::conflict("detach", "cannot be combined with --attach").into());
+        }
+        (config.attach_stdin, config.attach_stdout, config.attach_stderr) = (false, false, false);
+        config.stdin_once = false;
+    } else {
+        terminal::check(config.tty, config.attach_stdin)?;
+    }
+    let cid_file = CidFile::claim(flags.lifecycle.cidfile.as_deref())?;
+    let (tty, stdin) = (config.tty, config.attach_stdin);
+    let size = if tty && !args.detach { terminal::size() } else { None };
+    let body = json!({
+        "name": flags.lifecycle.name.clone().unwrap_or_default(),
+        "platform": flags.lifecycle.platform,
+        "pull": flags.lifecycle.pull.as_str(),
+        "auth": auth(cx, flags, &config.image).await?,
+        "create": hoist_toolbox::json::to_value(&config)?,
+        "attach": { "stdin": stdin, "stdout": config.attach_stdout, "stderr": config.attach_stderr },
+        "detach": args.detach,
+        "console_size": size,
+    });
+    let running = Running {
+        tty,
+        stdin,
+        signals: args.sig_proxy && !args.detach,
+        detach: args.detach,
+        detach_keys,
+        progress: if flags.lifecycle.quiet { Mode::Quiet } else { Mode::Auto },
+        cid_file,
+    };
+    run_body(cx, &body, &config.image, running).await
+}
+
+/// The settings of a run, and its connection to this terminal.
+pub struct Running {
+    pub tty: bool,
+    pub stdin: bool,
+    pub signals: bool,
+    pub detach: bool,
+    pub detach_keys: DetachKeys,
+    pub progress: Mode,
+    pub cid_file: CidFile,
+}
+
+/// Sends the request for a run and stays connected until the run has ended.
+#[hoist_toolbox::boxed(local)]
+pub async fn run_body(cx: &Context, body: &Value, image: &str, running: Running) -> Outcome {
+    let Running { tty, stdin, signals, detach, detach_keys, progress, cid_file } = running;
+    let stream = open(cx, "/hoist/v1/run", body).await.map_err(|failure| failure.code(Failure::USAGE));
+    let stream = match stream {
+        Ok(stream) => stream,
+        Err(failure) => return Err(hints::images(cx, failure, image).await),
+    };
+    let session = Session { wire: Wire::Frames, tty, stdin, signals, detach_keys };
+    let mut events = RunEvents { cx, detach, progress, cid_file, id: String::new(), transfer: None };
+    match session.run(cx, stream, &mut events).await {
+        Ok(End::Event(last)) => match ended(&last) {
+            Err(failure) => Err(hints::images(cx, failure, image).await),
+            done => done,
+        },
+        Ok(End::Detached | End::Closed) => Ok(Exit::OK),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Returns the credentials for the image's registry. A credential helper is called only when the image must be fetched.
+async fn auth(cx: &Context, flags: &CreateFlags, image: &str) -> Result<Option<String>, Failure> {
+    if flags.lifecycle.pull == PullWhen::Never {
+        return Ok(None);
+    }
+    let config = credentials::Config::load(&cx.config_dir)?;
+    let registry = credentials::registry_of(image);
+    if config.helper(registry).is_some() && flags.lifecycle.pull == PullWhen::Missing {
+        let path = format!("/images/{}/json", hoist_cli_base::client::path_segment(image));
+        if cx.client.get(path).done().await.is_ok() {
+            return Ok(None);
+        }
+    }
+    credentials::header_for(cx, image)
+}
+
+/// Opens one of Hoist's framed streams.
+#[hoist_toolbox::boxed(local)]
+pub async fn open(cx: &Context, path: &str, body: &Value) -> Result<Upgraded, Failure> {
+    let (stream, _) = cx.client.post(path).json(body)?.upgrade("hoist-frames").await?;
+    Ok(stream)
+}
+
+/// Returns the container's exit code from the last event, or the failure that it reports.
+pub fn ended(last: &Value) -> Outcome {
+    if last["event"] == "error" {
+        let mut failure =
+            Failure::new(last["message"].as_str().unwrap_or("the daemon reported an error without a message"));
+        failure.code = last["exit_code"].as_u64().and_then(|code| u8::try_from(code).ok()).unwrap_or(Failure::USAGE);
+        failure.status = last["status"].as_u64().and_then(|status| u16::try_from(status).ok());
+        return Err(failure);
+    }
+    Ok(Exit::container(last["code"].as_i64().unwrap_or(0)))
+}
+
+struct RunEvents<'a> {
+    cx: &'a Context,
+    detach: bool,
+    progress: Mode,
+    cid_file: CidFile,
+    id: String,
+    transfer: Option<Transfer>,
+}
+
+impl Events for RunEvents<'_> {
+    fn event(&mut self, event: Value) -> Result<Option<Value>, Failure> {
+        match event["event"].as_str().unwrap_or_default() {
+            "pull" => {
+                let transfer =
+                    self.transfer.get_or_insert_with(|| Transfer::new(self.cx.printer, self.progress, "Pulling"));
+                transfer.message(json::from_value::<Progress>(&event).unwrap_or_default())?;
+            }
+            "created" => {
+                if let Some(mut transfer) = self.transfer.take() {
+                    transfer.finish();
+                }
+                self.id = event["id"].as_str().unwrap_or_default().to_owned();
+                self.cid_file.write(&self.id)?;
+                for warning in event["warnings"].as_array().into_iter().flatten() {
+                    self.cx.printer.warn(warning.as_str().unwrap_or_default());
+                }
+            }
+            "started" if self.detach => {
+                self.cx.printer.line(&self.id)?;
+                return Ok(Some(json!({ "event": "exit", "code": 0 })));
+            }
+            "exit" | "error" => return Ok(Some(event)),
+            _ => {}
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,88 @@
+//! `hoist start`
+
+use hoist_args::container::StartArgs;
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::Request,
+    failure::Failure,
+    stream::{DetachKeys, End, terminal},
+};
+use hoist_docker::dto::container::Waited;
+use hoist_toolbox::task;
+
+use crate::{
+    checkpoint::directory,
+    container::{attach, hints, path},
+    each::each,
+};
+
+/// The checkpoint from which a container is restored, if any.
+struct Origin {
+    checkpoint: Option<String>,
+    dir: Option<String>,
+}
+
+impl Origin {
+    fn ask<'a>(&self, cx: &'a Context, name: &str) -> Request<'a> {
+        let request = cx.client.post(path(name, "start"));
+        request.query_opt("checkpoint", self.checkpoint.as_ref()).query_opt("checkpoint-dir", self.dir.as_ref())
+    }
+}
+
+/// Starts containers. With `-a` or `-i` there is only one, and its exit code is returned.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: StartArgs) -> Outcome {
+    if args.checkpoint.is_some() && args.containers.len() > 1 {
+        return Err(Failure::usage("only one container can be restored at a time"));
+    }
+    let from = Origin { checkpoint: args.checkpoint.clone(), dir: directory(args.checkpoint_dir.clone())? };
+    if args.attach || args.interactive {
+        let [name] = args.containers.as_slice() else {
+            return Err(Failure::new("--attach and --interactive work with only one container at a time"));
+        };
+        return attached(cx, name, &args, &from).await;
+    }
+    let from = &from;
+    each(cx, &args.containers, |name| async move {
+        match from.ask(cx, name).done().await {
+            Ok(()) => Ok(name.to_owned()),
+            Err(err) => Err(hints::containers(cx, err.into(), name).await),
+        }
+    })
+    .await
+}
+
+async fn attached(cx: &Context, name: &str, args: &StartArgs, from: &Origin) -> Outcome {
+    let keys = DetachKeys::parse(args.detach_keys.as_deref())?;
+    let target = attach::target(cx, name).await?;
+    let stream = attach::open(cx, &target, args.interactive, attach::Open::default(), &args.detach_keys).await?;
+    let session = attach::session(&target, stream.1.as_deref(), args.interactive, true, keys);
+    terminal::check(session.tty, session.stdin)?;
+    // Requested before the start, so that the exit of a short-lived container is not missed.
+    let mut waiting = task::spawn({
+        let request = cx.client.clone();
+        let path = path(&target.id, "wait");
+        async move { request.post(path).query("condition", "next-exit").answer::<Waited>().await }
+    });
+    // The request must have been sent before the start.
+    tokio::select! {
+        biased;
+        done = &mut waiting => return Err(match done {
+            Ok(Err(err)) => err.into(),
+            _ => Failure::new("the daemon closed the connection before the container was started"),
+        }),
+        () = tokio::time::sleep(std::time::Duration::from_millis(2)) => {}
+    }
+    if let Err(err) = from.ask(cx, &target.id).done().await {
+        waiting.abort();
+        return Err(Failure::from(err));
+    }
+    attach::resize(cx, &target).await;
+    match session.run(cx, stream.0, &mut ()).await? {
+        End::Detached => Ok(Exit::OK),
+        _ => match waiting.await {
+            Ok(waited) => attach::code(waited?),
+            Err(_) => Err(Failure::new("lost the connection while waiting for the container to exit")),
+        },
+    }
+}

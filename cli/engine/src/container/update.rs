@@ -1,0 +1,29 @@
+//! `hoist update`
+
+use hoist_args::container::UpdateArgs;
+use hoist_cli_base::{Context, Outcome, failure::Failure, spec};
+use hoist_docker::dto::container::Updated;
+
+use crate::{
+    container::{hints, path},
+    each::each,
+};
+
+/// Changes limits and restart policies.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: UpdateArgs) -> Outcome {
+    let body = &spec::update(&args)?;
+    each(cx, &args.containers, |name| async move {
+        let request = cx.client.post(path(name, "update")).json(body).map_err(Failure::from)?;
+        match request.answer::<Updated>().await {
+            Ok(updated) => {
+                for warning in updated.warnings {
+                    cx.printer.warn(warning);
+                }
+                Ok(name.to_owned())
+            }
+            Err(err) => Err(hints::containers(cx, err.into(), name).await),
+        }
+    })
+    .await
+}

@@ -1,0 +1,26 @@
+//! `hoist wait`
+
+use hoist_args::container::NamesArgs;
+use hoist_cli_base::{Context, Outcome, failure::Failure};
+use hoist_docker::dto::container::Waited;
+
+use crate::{
+    container::{hints, path},
+    each::each,
+};
+
+/// Waits for containers to stop and prints their exit codes.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: NamesArgs) -> Outcome {
+    each(cx, &args.containers, |name| async move {
+        let waited = match cx.client.post(path(name, "wait")).answer::<Waited>().await {
+            Ok(waited) => waited,
+            Err(err) => return Err(hints::containers(cx, err.into(), name).await),
+        };
+        match waited.error.filter(|error| !error.message.is_empty()) {
+            Some(error) => Err(Failure::new(error.message)),
+            None => Ok(waited.status_code.to_string()),
+        }
+    })
+    .await
+}

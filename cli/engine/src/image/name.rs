@@ -1,0 +1,45 @@
+//! Parses image names.
+
+use hoist_cli_base::failure::Failure;
+
+/// Splits a name into the repository and the tag or digest, which is empty if there is none.
+pub fn split(image: &str) -> (&str, &str) {
+    if let Some((name, digest)) = image.split_once('@') {
+        return (name, digest);
+    }
+    match image.rsplit_once(':') {
+        // A colon before the last slash is a port.
+        Some((name, tag)) if !tag.contains('/') => (name, tag),
+        _ => (image, ""),
+    }
+}
+
+/// Like [`split`], for the name of a new image, which cannot have a digest.
+///
+/// # Errors
+/// Returns an error if the name is invalid.
+pub fn checked(image: &str) -> Result<(&str, &str), Failure> {
+    let wrong = |why: String| Failure::new(format!("invalid image name {image:?}: {why}"));
+    let parsed = hoist_image::Reference::parse(image).map_err(|error| wrong(error.to_string()))?;
+    match parsed.digest() {
+        Some(_) => Err(wrong("a new name cannot contain a digest".to_owned())),
+        None => Ok(split(image)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names() {
+        assert_eq!(split("busybox"), ("busybox", ""));
+        assert_eq!(split("localhost:5000/a/b"), ("localhost:5000/a/b", ""));
+        assert_eq!(split("localhost:5000/a:1"), ("localhost:5000/a", "1"));
+        assert_eq!(split("a@sha256:00"), ("a", "sha256:00"));
+        assert_eq!(checked("localhost:5000/a:1").unwrap(), ("localhost:5000/a", "1"));
+        for wrong in ["a:B:c", "Up", "", &format!("a@sha256:{}", "0".repeat(64))] {
+            assert!(checked(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! `hoist rmi`
+
+use hoist_args::image::RmArgs;
+use hoist_cli_base::{Context, Outcome, client::path_segment, failure::Failure};
+use hoist_docker::dto::image::Removed;
+use hoist_toolbox::Collect;
+
+use super::platform_json;
+use crate::{container::hints, each::each};
+
+/// Returns the output line for a removed image or name.
+pub fn line(removed: &Removed) -> String {
+    match removed {
+        Removed::Untagged(name) => format!("Untagged: {name}"),
+        Removed::Deleted(id) => format!("Deleted: {id}"),
+    }
+}
+
+/// Removes images, or only their names.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: RmArgs) -> Outcome {
+    let args = &args;
+    each(cx, &args.images, |name| async move {
+        let mut request = cx
+            .client
+            .delete(format!("/images/{}", path_segment(name)))
+            .flag("force", args.force)
+            .flag("noprune", args.no_prune);
+        for platform in &args.platform {
+            request = request.query("platforms", platform_json(platform)?);
+        }
+        match request.answer::<Vec<Removed>>().await.map_err(Failure::from) {
+            Ok(removed) => Ok(removed.iter().map(line).collect_vec().join("\n")),
+            Err(failure) if failure.is_not_found() && args.force => {
+                cx.printer.say(failure.message);
+                Ok(String::new())
+            }
+            Err(failure) => Err(hints::images(cx, failure, name).await),
+        }
+    })
+    .await
+}

@@ -1,0 +1,16 @@
+//! `hoist network disconnect`
+
+use hoist_args::network::DisconnectArgs;
+use hoist_cli_base::{Context, Exit, Outcome};
+
+use super::{hint, path};
+
+/// Disconnects a container from a network.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: DisconnectArgs) -> Outcome {
+    let body = serde_json::json!({ "Container": args.container, "Force": args.force });
+    match cx.client.post(format!("{}/disconnect", path(&args.network))).json(&body)?.done().await {
+        Ok(()) => Ok(Exit::OK),
+        Err(err) => Err(hint(cx, err.into(), &args.network).await),
+    }
+}

@@ -1,0 +1,21 @@
+//! `hoist network inspect`
+
+use hoist_args::network::InspectArgs;
+use hoist_cli_base::{Context, Outcome, format::Kind};
+
+use super::{hint, path};
+use crate::each::{gather, inspected};
+
+/// Shows details of networks.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
+    let verbose = args.verbose;
+    let (found, failures) = gather(cx, &args.networks, |name| async move {
+        match cx.client.get(path(name)).flag("verbose", verbose).read().await {
+            Ok(value) => Ok(value),
+            Err(err) => Err(hint(cx, err.into(), name).await),
+        }
+    })
+    .await;
+    inspected(cx, args.format.as_deref(), Kind::Network, found, &failures)
+}

@@ -1,0 +1,21 @@
+//! `hoist network rm`
+
+use hoist_args::network::RmArgs;
+use hoist_cli_base::{Context, Outcome, failure::Failure};
+
+use super::{hint, path};
+use crate::each::each;
+
+/// Removes networks.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: RmArgs) -> Outcome {
+    let force = args.force;
+    each(cx, &args.networks, |name| async move {
+        match cx.client.delete(path(name)).done().await.map_err(Failure::from) {
+            Ok(()) => Ok(name.to_owned()),
+            Err(failure) if failure.is_not_found() && force => Ok(String::new()),
+            Err(failure) => Err(hint(cx, failure, name).await),
+        }
+    })
+    .await
+}

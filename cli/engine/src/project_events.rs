@@ -1,0 +1,38 @@
+//! Asks the daemon for the events of a project's containers.
+
+use hoist_cli_base::{
+    Context,
+    client::{JsonLines, path_segment},
+    failure::Failure,
+};
+use jiff::Timestamp;
+
+/// Formats a time for the API: seconds since the epoch with nine decimals.
+pub fn stamp(moment: Timestamp) -> String {
+    format!("{}.{:09}", moment.as_second(), moment.subsec_nanosecond())
+}
+
+/// Returns the current time of the daemon's clock in the API's format.
+#[hoist_toolbox::boxed(local)]
+pub async fn now(context: &Context) -> Result<String, Failure> {
+    let info = context.client.get("/info").read::<serde_json::Value>().await?;
+    let time = info["SystemTime"].as_str().and_then(|time| time.parse().ok());
+    time.map(stamp).ok_or_else(|| Failure::new("the daemon did not report its time"))
+}
+
+/// Opens the stream of events of a project's containers. Without bounds it begins now and never ends.
+#[hoist_toolbox::boxed(local)]
+pub async fn subscribe(
+    context: &Context,
+    project: &str,
+    since: Option<String>,
+    until: Option<String>,
+) -> Result<JsonLines, Failure> {
+    Ok(context
+        .client
+        .get(format!("/hoist/v1/projects/{}/containers/events", path_segment(project)))
+        .query_opt("since", since)
+        .query_opt("until", until)
+        .lines()
+        .await?)
+}

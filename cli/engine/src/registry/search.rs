@@ -1,0 +1,54 @@
+//! `hoist search`
+
+use hoist_args::registry::SearchArgs;
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::filters,
+    credentials,
+    format::{List, Row},
+};
+use hoist_docker::dto::image::SearchResult;
+use hoist_toolbox::Collect;
+
+use crate::container::ls::ellipsis;
+
+const LIST: List<'_> = List {
+    headings: &[
+        ("Name", "NAME"),
+        ("Description", "DESCRIPTION"),
+        ("StarCount", "STARS"),
+        ("IsOfficial", "OFFICIAL"),
+        ("IsAutomated", "AUTOMATED"),
+    ],
+    columns: "{{.Name}}\t{{.Description}}\t{{.StarCount}}\t{{.IsOfficial}}",
+    quiet: "{{.Name}}",
+    may_cut: &["Description"],
+};
+
+/// Searches Docker Hub.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: SearchArgs) -> Outcome {
+    let found: Vec<SearchResult> = cx
+        .client
+        .get("/images/search")
+        .query("term", &args.term)
+        .query_opt("limit", args.limit.map(|limit| limit.to_string()))
+        .query_opt("filters", filters(&args.filters)?)
+        .header_opt("x-registry-auth", credentials::header_for(cx, &args.term)?)
+        .answer()
+        .await?;
+    let rows = found
+        .into_iter()
+        .map(|line| {
+            let text = line.description.replace(['\n', '\r', '\t'], " ");
+            Row::new()
+                .set("Description", if args.no_trunc { text } else { ellipsis(&text, 45) })
+                .set("IsAutomated", "")
+                .set("IsOfficial", if line.is_official { "[OK]" } else { "" })
+                .set("Name", line.name)
+                .set("StarCount", line.star_count.to_string())
+        })
+        .collect_vec();
+    LIST.print(cx.printer, args.format.as_deref(), false, args.no_trunc, rows)?;
+    Ok(Exit::OK)
+}

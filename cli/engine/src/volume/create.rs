@@ -1,0 +1,23 @@
+//! `hoist volume create`
+
+use hoist_args::volume::CreateArgs;
+use hoist_cli_base::{Context, Exit, Outcome, failure::Failure, spec::key_values};
+use hoist_docker::dto::volume::Volume;
+use serde_json::json;
+
+/// Creates a volume and prints its name.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: CreateArgs) -> Outcome {
+    if args.name.is_some() && args.old_name.is_some() {
+        return Err(Failure::new("the volume's name cannot be given both as --name and as an argument"));
+    }
+    let body = json!({
+        "Name": args.name.or(args.old_name).unwrap_or_default(),
+        "Driver": args.driver,
+        "DriverOpts": key_values("opt", &args.opts, '=')?,
+        "Labels": key_values("label", &args.labels, '=')?,
+    });
+    let created: Volume = cx.client.post("/volumes/create").json(&body)?.answer().await?;
+    cx.printer.line(created.name)?;
+    Ok(Exit::OK)
+}

@@ -1,0 +1,63 @@
+//! `hoist volume ls`
+
+use hoist_args::volume::LsArgs;
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::filters,
+    format::{List, Row},
+};
+use hoist_docker::dto::volume::{Volume, VolumeList};
+use hoist_proto::unit;
+use hoist_toolbox::{Collect, Order};
+
+const LIST: List<'_> = List {
+    headings: &[
+        ("Name", "VOLUME NAME"),
+        ("Driver", "DRIVER"),
+        ("Scope", "SCOPE"),
+        ("Mountpoint", "MOUNTPOINT"),
+        ("Labels", "LABELS"),
+        ("Links", "LINKS"),
+        ("Size", "SIZE"),
+        ("Availability", "AVAILABILITY"),
+        ("Group", "GROUP"),
+        ("Status", "STATUS"),
+    ],
+    columns: "{{.Driver}}\t{{.Name}}",
+    quiet: "{{.Name}}",
+    may_cut: &["Mountpoint", "Labels"],
+};
+
+/// Lists volumes.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
+    let listed: VolumeList = cx.client.get("/volumes").query_opt("filters", filters(&args.filters)?).answer().await?;
+    for warning in listed.warnings.iter().flatten() {
+        cx.printer.warn(warning);
+    }
+    let mut volumes = listed.volumes;
+    volumes.order_by(|a, b| a.name.cmp(&b.name));
+    let rows = volumes.iter().map(row).collect_vec();
+    LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
+    Ok(Exit::OK)
+}
+
+/// Returns a volume's fields for templates.
+pub fn row(volume: &Volume) -> Row {
+    let usage = volume.usage_data.clone();
+    let (links, size) = match usage.filter(|usage| usage.size >= 0) {
+        Some(usage) => (usage.ref_count.to_string(), unit::format_bytes(usage.size.unsigned_abs())),
+        None => ("N/A".to_owned(), "N/A".to_owned()),
+    };
+    Row::new()
+        .set("Availability", "N/A")
+        .set("Driver", volume.driver.clone())
+        .set("Group", "N/A")
+        .labels(&volume.labels.clone().unwrap_or_default())
+        .set("Links", links)
+        .set("Mountpoint", volume.mountpoint.clone())
+        .set("Name", volume.name.clone())
+        .set("Scope", volume.scope.clone())
+        .set("Size", size)
+        .set("Status", "N/A")
+}
