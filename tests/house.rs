@@ -121,6 +121,18 @@ const HOUSE: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "hoist-cli-cluster",
+        &[
+            "hoist-args",
+            "hoist-cli-base",
+            "hoist-docker",
+            "hoist-proto",
+            "hoist-link",
+            "hoist-runtime",
+            "hoist-network",
+        ],
+    ),
+    (
         "hoist-cli",
         &[
             "hoist-apptainer",
@@ -128,13 +140,12 @@ const HOUSE: &[(&str, &[&str])] = &[
             "hoist-cli-base",
             "hoist-cli-engine",
             "hoist-cli-compose",
+            "hoist-cli-cluster",
             "hoist-docker",
             "hoist-proto",
             "hoist-compose",
-            "hoist-link",
             "hoist-manager",
             "hoist-runtime",
-            "hoist-network",
         ],
     ),
     (
@@ -360,7 +371,7 @@ const OWN_FILES: &[&str] = &[
     "cli/compose/src/build/",
     "cli/compose/src/compose/providers.rs",
     "cli/compose/src/compose/remote.rs",
-    "cli/src/commands/lab/state.rs",
+    "cli/cluster/src/lab/state.rs",
     "cli/engine/src/manifest/store.rs",
     "cli/base/src/contexts/",
     "cli/base/src/credentials.rs",

@@ -1,10 +1,10 @@
 //! hoist-cli: the command line.
 //!
 //! - [`entry`] runs a command line and determines its exit code; [`args`] defines the commands and flags.
-//! - [`commands`] selects the function that runs a command, and has those for clusters, jobs and the system.
+//! - [`commands`] selects the function that runs a command, and has those for jobs, stacks and the system.
 //!
-//! The other commands are in `hoist-cli-engine` and `hoist-cli-compose`, and what all of them use is in
-//! `hoist-cli-base`. The crates compile side by side, and a change only compiles its own crate and those above it.
+//! The other commands are in `hoist-cli-engine`, `hoist-cli-compose` and `hoist-cli-cluster`, and what all of them use
+//! is in `hoist-cli-base`. A change only compiles its own crate and those above it.
 
 #![forbid(unsafe_code)]
 

@@ -5,7 +5,7 @@
 //! - [`spec`] converts flags to the JSON bodies of Docker's API, with pure functions.
 //! - [`printer`] writes data to standard output and messages to standard error; [`format`] has tables and Go templates.
 //! - [`escape`] makes untrusted text safe for terminals; [`credentials`] reads registry credentials in Docker's format.
-//! - [`contexts`] manages named daemons.
+//! - [`contexts`] manages named daemons; [`each`] runs a command for several objects.
 //! - [`progress`] shows live progress; [`failure`] defines errors with hints and an exit code.
 
 #![forbid(unsafe_code)]
@@ -14,6 +14,7 @@ pub mod client;
 mod context;
 pub mod contexts;
 pub mod credentials;
+pub mod each;
 pub mod escape;
 pub mod failure;
 pub mod format;

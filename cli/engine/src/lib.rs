@@ -1,13 +1,12 @@
 //! hoist-cli-engine: the commands for containers, images, networks, volumes and registries.
 //!
-//! Each command has its own file, in the directory for its kind of object. [`each`] runs a command for several objects,
-//! [`prompt`] asks for confirmation, and [`unresponsive`] explains stops that had to kill.
+//! Each command has its own file, in the directory for its kind of object. [`prompt`] asks for confirmation, and
+//! [`unresponsive`] explains stops that had to kill.
 
 #![forbid(unsafe_code)]
 
 pub mod checkpoint;
 pub mod container;
-pub mod each;
 pub mod image;
 pub mod manifest;
 pub mod network;

@@ -4,22 +4,17 @@ pub mod completion;
 pub mod context;
 pub mod daemon;
 pub mod dashboard;
-pub mod device;
-pub mod file;
-pub mod gpu;
 pub mod job;
-pub mod lab;
-pub mod node;
 pub mod plugin;
-pub mod service;
 pub mod stack;
-pub mod swarm;
 pub mod system;
 pub mod unshare;
 
+use hoist_cli_base::each;
+pub use hoist_cli_cluster::{device, file, gpu, lab, node, service, swarm};
 pub use hoist_cli_compose::{build, compose};
+use hoist_cli_engine::prompt;
 pub use hoist_cli_engine::{checkpoint, container, image, manifest, network, registry, volume};
-use hoist_cli_engine::{each, prompt};
 
 use super::{
     Context, Outcome,

@@ -28,3 +28,9 @@ impl From<hoist_template::TemplateError> for Failure {
         }
     }
 }
+
+/// Returns an ID, shortened to the usual twelve digits unless `whole` is set.
+pub fn short(id: &str, whole: bool) -> String {
+    let bare = id.strip_prefix("sha256:").unwrap_or(id);
+    if whole { id.to_owned() } else { bare.chars().take(12).collect() }
+}

@@ -1,12 +1,13 @@
 //! `hoist container inspect`
 
 use hoist_args::container::InspectArgs;
-use hoist_cli_base::{Context, Outcome, format::Kind};
-
-use crate::{
-    container::{hints, path},
+use hoist_cli_base::{
+    Context, Outcome,
     each::{gather, inspected},
+    format::Kind,
 };
+
+use crate::container::{hints, path};
 
 /// Shows details of containers.
 #[hoist_toolbox::boxed(local)]

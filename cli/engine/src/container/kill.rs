@@ -1,12 +1,9 @@
 //! `hoist kill`
 
 use hoist_args::container::KillArgs;
-use hoist_cli_base::{Context, Outcome};
+use hoist_cli_base::{Context, Outcome, each::each};
 
-use crate::{
-    container::{hints, path},
-    each::each,
-};
+use crate::container::{hints, path};
 
 /// Sends a signal to containers.
 #[hoist_toolbox::boxed(local)]

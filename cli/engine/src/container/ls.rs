@@ -1,6 +1,7 @@
 //! `hoist ps`
 
 use hoist_args::container::PsArgs;
+pub use hoist_cli_base::format::short;
 use hoist_cli_base::{
     Context, Exit, Outcome,
     client::filters,
@@ -143,12 +144,6 @@ fn size(container: &Summary) -> String {
 /// Returns a size in bytes; 0 if it was not requested or if Docker reports -1.
 pub fn bytes(size: Option<i64>) -> u64 {
     size.and_then(|size| u64::try_from(size).ok()).unwrap_or(0)
-}
-
-/// Returns an ID, shortened to the usual twelve digits unless `whole` is set.
-pub fn short(id: &str, whole: bool) -> String {
-    let bare = id.strip_prefix("sha256:").unwrap_or(id);
-    if whole { id.to_owned() } else { bare.chars().take(12).collect() }
 }
 
 /// Shortens text to at most `length` characters, the last of which is then an ellipsis.

@@ -1,12 +1,9 @@
 //! `hoist pause` and `hoist unpause`
 
 use hoist_args::container::NamesArgs;
-use hoist_cli_base::{Context, Outcome};
+use hoist_cli_base::{Context, Outcome, each::each};
 
-use crate::{
-    container::{hints, path},
-    each::each,
-};
+use crate::container::{hints, path};
 
 /// Pauses containers.
 #[hoist_toolbox::boxed(local)]

@@ -1,12 +1,9 @@
 //! `hoist restart`
 
 use hoist_args::container::RestartArgs;
-use hoist_cli_base::{Context, Outcome};
+use hoist_cli_base::{Context, Outcome, each::each};
 
-use crate::{
-    container::{hints, path},
-    each::each,
-};
+use crate::container::{hints, path};
 
 /// Restarts containers.
 #[hoist_toolbox::boxed(local)]

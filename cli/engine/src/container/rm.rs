@@ -1,9 +1,9 @@
 //! `hoist rm`
 
 use hoist_args::container::RmArgs;
-use hoist_cli_base::{Context, Outcome, client::path_segment, failure::Failure};
+use hoist_cli_base::{Context, Outcome, client::path_segment, each::each, failure::Failure};
 
-use crate::{container::hints, each::each};
+use crate::container::hints;
 
 /// Removes containers.
 #[hoist_toolbox::boxed(local)]

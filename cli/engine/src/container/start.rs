@@ -4,6 +4,7 @@ use hoist_args::container::StartArgs;
 use hoist_cli_base::{
     Context, Exit, Outcome,
     client::Request,
+    each::each,
     failure::Failure,
     stream::{DetachKeys, End, terminal},
 };
@@ -13,7 +14,6 @@ use hoist_toolbox::task;
 use crate::{
     checkpoint::directory,
     container::{attach, hints, path},
-    each::each,
 };
 
 /// The checkpoint from which a container is restored, if any.

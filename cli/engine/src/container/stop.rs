@@ -1,11 +1,10 @@
 //! `hoist stop`
 
 use hoist_args::container::StopArgs;
-use hoist_cli_base::{Context, Outcome};
+use hoist_cli_base::{Context, Outcome, each::each};
 
 use crate::{
     container::{hints, path},
-    each::each,
     unresponsive::Stop,
 };
 

@@ -1,13 +1,10 @@
 //! `hoist update`
 
 use hoist_args::container::UpdateArgs;
-use hoist_cli_base::{Context, Outcome, failure::Failure, spec};
+use hoist_cli_base::{Context, Outcome, each::each, failure::Failure, spec};
 use hoist_docker::dto::container::Updated;
 
-use crate::{
-    container::{hints, path},
-    each::each,
-};
+use crate::container::{hints, path};
 
 /// Changes limits and restart policies.
 #[hoist_toolbox::boxed(local)]

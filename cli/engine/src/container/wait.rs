@@ -1,13 +1,10 @@
 //! `hoist wait`
 
 use hoist_args::container::NamesArgs;
-use hoist_cli_base::{Context, Outcome, failure::Failure};
+use hoist_cli_base::{Context, Outcome, each::each, failure::Failure};
 use hoist_docker::dto::container::Waited;
 
-use crate::{
-    container::{hints, path},
-    each::each,
-};
+use crate::container::{hints, path};
 
 /// Waits for containers to stop and prints their exit codes.
 #[hoist_toolbox::boxed(local)]

@@ -1,13 +1,14 @@
 //! `hoist image inspect`
 
 use hoist_args::image::InspectArgs;
-use hoist_cli_base::{Context, Outcome, format::Kind};
+use hoist_cli_base::{
+    Context, Outcome,
+    each::{gather, inspected},
+    format::Kind,
+};
 
 use super::{path, platform_json};
-use crate::{
-    container::hints,
-    each::{gather, inspected},
-};
+use crate::container::hints;
 
 /// Shows details of images.
 #[hoist_toolbox::boxed(local)]

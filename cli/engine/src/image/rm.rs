@@ -1,12 +1,12 @@
 //! `hoist rmi`
 
 use hoist_args::image::RmArgs;
-use hoist_cli_base::{Context, Outcome, client::path_segment, failure::Failure};
+use hoist_cli_base::{Context, Outcome, client::path_segment, each::each, failure::Failure};
 use hoist_docker::dto::image::Removed;
 use hoist_toolbox::Collect;
 
 use super::platform_json;
-use crate::{container::hints, each::each};
+use crate::container::hints;
 
 /// Returns the output line for a removed image or name.
 pub fn line(removed: &Removed) -> String {

@@ -1,10 +1,13 @@
 //! `hoist network inspect`
 
 use hoist_args::network::InspectArgs;
-use hoist_cli_base::{Context, Outcome, format::Kind};
+use hoist_cli_base::{
+    Context, Outcome,
+    each::{gather, inspected},
+    format::Kind,
+};
 
 use super::{hint, path};
-use crate::each::{gather, inspected};
 
 /// Shows details of networks.
 #[hoist_toolbox::boxed(local)]

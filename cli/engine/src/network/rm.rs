@@ -1,10 +1,9 @@
 //! `hoist network rm`
 
 use hoist_args::network::RmArgs;
-use hoist_cli_base::{Context, Outcome, failure::Failure};
+use hoist_cli_base::{Context, Outcome, each::each, failure::Failure};
 
 use super::{hint, path};
-use crate::each::each;
 
 /// Removes networks.
 #[hoist_toolbox::boxed(local)]

@@ -1,10 +1,13 @@
 //! `hoist volume inspect`
 
 use hoist_args::volume::InspectArgs;
-use hoist_cli_base::{Context, Outcome, format::Kind};
+use hoist_cli_base::{
+    Context, Outcome,
+    each::{gather, inspected},
+    format::Kind,
+};
 
 use super::{hint, path};
-use crate::each::{gather, inspected};
 
 /// Shows details of volumes.
 #[hoist_toolbox::boxed(local)]

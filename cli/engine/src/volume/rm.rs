@@ -1,10 +1,9 @@
 //! `hoist volume rm`
 
 use hoist_args::volume::RmArgs;
-use hoist_cli_base::{Context, Outcome, failure::Failure};
+use hoist_cli_base::{Context, Outcome, each::each, failure::Failure};
 
 use super::{hint, path};
-use crate::each::each;
 
 /// Removes volumes.
 #[hoist_toolbox::boxed(local)]

@@ -1,0 +1,85 @@
+//! Runs an operation for several objects. Failures are reported and do not stop the others.
+
+use std::future::Future;
+
+use futures_util::{FutureExt, StreamExt, future::LocalBoxFuture, stream};
+use hoist_toolbox::Collect;
+
+use crate::{
+    Context, Exit, Outcome,
+    failure::Failure,
+    format::{
+        Kind,
+        inspect::{self, Found},
+    },
+};
+
+/// Maximum number of operations at the same time.
+const AT_ONCE: usize = 50;
+
+/// Runs an operation for every name, and prints the results in the order of the names.
+pub async fn each<'a, F>(cx: &Context, names: &'a [String], act: impl Fn(&'a str) -> F) -> Outcome
+where
+    F: Future<Output = Result<String, Failure>>,
+{
+    print_all(cx, &mut names.iter().map(|name| act(name).boxed_local())).await
+}
+
+/// The part of [`each`] that is compiled once.
+async fn print_all<'a>(
+    cx: &Context,
+    operations: &mut dyn Iterator<Item = LocalBoxFuture<'a, Result<String, Failure>>>,
+) -> Outcome {
+    let mut exit = Exit::OK;
+    let mut results = stream::iter(operations).buffered(AT_ONCE);
+    while let Some(result) = results.next().await {
+        match result {
+            Ok(text) if text.is_empty() => {}
+            Ok(text) => cx.printer.line(text)?,
+            Err(failure) if failure.is_quiet() => return Err(failure),
+            Err(failure) => {
+                cx.printer.failure(&failure);
+                exit = Exit::FAILED;
+            }
+        }
+    }
+    Ok(exit)
+}
+
+/// Fetches objects by name. Returns the objects that were found, and the failures.
+pub async fn gather<'a, T, F>(cx: &Context, names: &'a [String], ask: impl Fn(&'a str) -> F) -> (Vec<T>, Vec<Failure>)
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    let _ = cx;
+    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    for name in names {
+        match ask(name).await {
+            Ok(value) => found.push(value),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    (found, failures)
+}
+
+/// Prints inspected objects of one kind, then the failures.
+pub fn inspected(
+    cx: &Context,
+    format: Option<&str>,
+    kind: Kind,
+    found: Vec<serde_json::Value>,
+    failures: &[Failure],
+) -> Outcome {
+    inspected_kinds(cx, format, found.into_iter().map(|object| (kind, object)).collect_vec(), failures)
+}
+
+/// Prints inspected objects, then the failures.
+pub fn inspected_kinds(cx: &Context, format: Option<&str>, found: Vec<Found>, failures: &[Failure]) -> Outcome {
+    if !found.is_empty() || format.is_none() {
+        cx.printer.text(inspect::render(format, found)?)?;
+    }
+    for failure in failures {
+        cx.printer.failure(failure);
+    }
+    Ok(if failures.is_empty() { Exit::OK } else { Exit::FAILED })
+}

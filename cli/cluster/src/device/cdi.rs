@@ -1,0 +1,54 @@
+//! `hoist device cdi …`
+
+use hoist_args::device::{CdiListArgs, Form, GenerateArgs};
+use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_toolbox::Replace;
+use hoist_toolbox::json;
+use serde_json::Value;
+
+use super::{list, names, text};
+
+/// Generates a CDI specification for the machine's devices, for use with any engine.
+#[hoist_toolbox::boxed(local)]
+pub async fn generate(cx: &Context, args: GenerateArgs) -> Outcome {
+    let spec: Value = cx.client.get("/hoist/v1/devices/specification").query("kind", &args.kind).read().await?;
+    let by_ending = args.output.as_ref().and_then(|path| path.extension()).and_then(|ending| match ending.to_str() {
+        Some("json") => Some(Form::Json),
+        Some("yaml") => Some(Form::Yaml),
+        _ => None,
+    });
+    if let (Some(path), None) = (&args.output, by_ending) {
+        return Err(Failure::usage(format!(
+            "{}: the file of a CDI specification must end in .json or .yaml",
+            path.display()
+        )));
+    }
+    let text = match args.format.or(by_ending).unwrap_or(Form::Yaml) {
+        Form::Json => json::to_string_pretty(&spec)? + "\n",
+        Form::Yaml => serde_yaml::to_string(&spec).map_err(|error| Failure::from_error(&error))?,
+    };
+    let Some(path) = args.output else {
+        cx.printer.text(text)?;
+        return Ok(Exit::OK);
+    };
+    // Replaced atomically, as an engine may read it at this moment.
+    Replace::PUBLIC.durable(false).write(&path, text.as_bytes())?;
+    cx.printer.line(path.to_string_lossy())?;
+    Ok(Exit::OK)
+}
+
+/// Lists fully qualified device names, then errors in the files.
+#[hoist_toolbox::boxed(local)]
+pub async fn ls(cx: &Context, _: CdiListArgs) -> Outcome {
+    let listed = list(cx).await?;
+    for device in &listed.devices {
+        let kind = text(device, "Kind");
+        for name in names(device).into_iter().filter(|_| kind.contains('/')) {
+            cx.printer.line(format!("{kind}={name}"))?;
+        }
+    }
+    for warning in &listed.warnings {
+        cx.printer.warn(warning);
+    }
+    Ok(Exit::OK)
+}

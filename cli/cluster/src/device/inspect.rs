@@ -1,0 +1,23 @@
+//! `hoist device inspect`
+
+use hoist_args::device::InspectArgs;
+use hoist_cli_base::{Context, Outcome, each::inspected, failure::Failure, format::Kind};
+
+use super::{list, names, split, text};
+
+/// Shows details of devices.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
+    let listed = list(cx).await?;
+    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    for wanted in &args.devices {
+        let (kind, name) = split(wanted)?;
+        match listed.devices.iter().find(|device| text(device, "Kind") == kind && names(device).contains(&name)) {
+            Some(device) => found.push(device.clone()),
+            None => {
+                failures.push(Failure::new(format!("no such device: {wanted}")).hint("list them with: hoist device ls"))
+            }
+        }
+    }
+    inspected(cx, args.format.as_deref(), Kind::Other, found, &failures)
+}

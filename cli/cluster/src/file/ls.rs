@@ -1,0 +1,52 @@
+//! `hoist secret ls` and `hoist config ls`
+
+use hoist_args::file::LsArgs;
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::filters,
+    format::{List, Row, time},
+};
+use hoist_docker::dto::file::File;
+use hoist_toolbox::Collect;
+use jiff::Timestamp;
+
+use super::Kind;
+
+const HEADINGS: &[(&str, &str)] = &[
+    ("ID", "ID"),
+    ("Name", "NAME"),
+    ("Driver", "DRIVER"),
+    ("CreatedAt", "CREATED"),
+    ("UpdatedAt", "UPDATED"),
+    ("Labels", "LABELS"),
+];
+
+/// Lists secrets or configs.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, kind: Kind, args: LsArgs) -> Outcome {
+    let list = List {
+        headings: HEADINGS,
+        columns: match kind {
+            Kind::Secret => "{{.ID}}\t{{.Name}}\t{{.Driver}}\t{{.CreatedAt}}\t{{.UpdatedAt}}",
+            Kind::Config => "{{.ID}}\t{{.Name}}\t{{.CreatedAt}}\t{{.UpdatedAt}}",
+        },
+        quiet: "{{.ID}}",
+        may_cut: &[],
+    };
+    let files: Vec<File> =
+        cx.client.get(kind.collection()).query_opt("filters", filters(&args.filters)?).answer().await?;
+    let rows = files.iter().map(row).collect_vec();
+    list.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
+    Ok(Exit::OK)
+}
+
+fn row(file: &File) -> Row {
+    let ago = |at: &str| at.parse::<Timestamp>().map_or_else(|_| String::new(), |at| time::ago(at.as_second()));
+    Row::new()
+        .set("ID", file.id.clone())
+        .set("Name", file.spec.name.clone())
+        .set("Driver", file.spec.driver.as_ref().map(|driver| driver.name.clone()).unwrap_or_default())
+        .set("CreatedAt", ago(&file.created_at))
+        .set("UpdatedAt", ago(&file.updated_at))
+        .labels(&file.spec.labels)
+}

@@ -1,0 +1,79 @@
+//! `hoist gpu top`
+
+use std::time::Duration;
+
+use hoist_args::gpu::TopArgs;
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    format::{List, Row},
+};
+use hoist_proto::unit;
+use hoist_toolbox::Collect;
+use serde_json::Value;
+
+use super::{list, ls, name, text};
+
+const LIST: List<'_> = List {
+    headings: ls::HEADINGS,
+    columns: "{{.Node}}\t{{.Device}}\t{{.Utilisation}}\t{{.Memory}}\t{{.Power}}\t{{.Temperature}}\t{{.Clock}}\t{{.State}}\t{{.Holders}}",
+    quiet: "{{.Device}}",
+    may_cut: &["Holders", "State"],
+};
+
+const PROCESSES: List<'_> = List {
+    headings: &[
+        ("Node", "NODE"),
+        ("Device", "DEVICE"),
+        ("PID", "PID"),
+        ("User", "USER"),
+        ("Container", "CONTAINER"),
+        ("Memory", "MEMORY"),
+        ("Command", "COMMAND"),
+    ],
+    columns: "{{.Node}}\t{{.Device}}\t{{.PID}}\t{{.User}}\t{{.Container}}\t{{.Memory}}\t{{.Command}}",
+    quiet: "{{.PID}}",
+    may_cut: &["Container"],
+};
+
+/// The time between two updates of the table.
+const PACE: Duration = Duration::from_secs(2);
+
+/// Shows the load of devices and the processes that use them, once or continuously.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: TopArgs) -> Outcome {
+    let format = args.format.format.as_deref();
+    let live =
+        !args.no_stream && cx.printer.out_is_terminal() && format.is_none_or(|format| format.starts_with("table"));
+    loop {
+        let devices = list(cx, &args.which).await?;
+        let width = cx.printer.width();
+        let mut page = LIST.render(format, false, width, devices.iter().map(ls::row).collect_vec())?;
+        let processes: Vec<Row> = devices.iter().flat_map(processes).collect_vec();
+        if format.is_none() && !processes.is_empty() {
+            page.push('\n');
+            page.push_str(&PROCESSES.render(None, false, width, processes)?);
+        }
+        if live {
+            cx.printer.page(&page)?
+        } else {
+            cx.printer.text(page)?
+        }
+        if args.no_stream {
+            return Ok(Exit::OK);
+        }
+        tokio::time::sleep(PACE).await;
+    }
+}
+
+fn processes(device: &Value) -> impl Iterator<Item = Row> {
+    device["Processes"].as_array().into_iter().flatten().map(|one| {
+        Row::new()
+            .set("Node", text(device, "Node"))
+            .set("Device", name(device))
+            .set("PID", one["PID"].to_string())
+            .set("User", text(one, "User"))
+            .set("Container", text(one, "Container"))
+            .set("Memory", one["Memory"].as_u64().map(unit::format_bytes_binary).unwrap_or_default())
+            .set("Command", text(one, "Command"))
+    })
+}

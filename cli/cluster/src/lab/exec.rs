@@ -1,0 +1,36 @@
+//! `hoist lab exec`
+
+use std::process::Command;
+
+use hoist_args::lab::ExecArgs;
+use hoist_cli_base::{Exit, Outcome, failure::Failure};
+
+use super::state::State;
+
+/// Runs a command in a machine's network and returns its exit code.
+pub fn run(args: &ExecArgs, state: &State) -> Outcome {
+    let nodes = state.named(std::slice::from_ref(&args.node))?;
+    let Some((program, rest)) = args.command.split_first() else {
+        return Err(Failure::usage("the command is missing"));
+    };
+    let mut outcome = Ok(None);
+    for node in nodes {
+        let host = format!("unix://{}", state.place.run_root(&node.name).join("hoist.sock").display());
+        outcome = state.place.lab().within(&node.name, || {
+            let status = Command::new(program).args(rest).env("HOIST_HOST", &host).env("DOCKER_HOST", &host).status();
+            Ok(Some(status))
+        });
+    }
+    match outcome? {
+        Some(Ok(status)) => {
+            use std::os::unix::process::ExitStatusExt;
+            let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
+            Ok(Exit((code & 0xff) as u8))
+        }
+        Some(Err(err)) => {
+            let code = if err.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 };
+            Err(Failure::new(format!("cannot run {program:?}: {err}")).code(code))
+        }
+        None => Err(Failure::new("there is no such machine in the lab")),
+    }
+}

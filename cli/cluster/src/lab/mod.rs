@@ -1,0 +1,51 @@
+//! `hoist lab …`: a test cluster on one machine.
+
+mod down;
+mod exec;
+mod machine;
+mod power;
+mod show;
+mod state;
+mod up;
+mod wires;
+
+use std::path::Path;
+
+use hoist_args::lab::LabCommand;
+use hoist_cli_base::{Exit, Outcome, contexts::Store as Contexts, failure::Failure, printer::Printer};
+use hoist_toolbox::Collect;
+use state::{Place, State};
+
+/// Runs a command for a lab. It does not use this machine's daemon.
+pub fn run(command: LabCommand, data_root: &Path, run_root: &Path, contexts: &Contexts, printer: Printer) -> Outcome {
+    use LabCommand as C;
+    if !rustix::process::geteuid().is_root() {
+        return Err(Failure::new("only root can create the network namespaces of a lab").hint("use sudo"));
+    }
+    let place = |lab: &hoist_args::lab::Which| Place::of(data_root, run_root, &lab.name);
+    match command {
+        C::Up(args) => up::run(&args, place(&args.lab)?, contexts, printer)?,
+        C::Down(args) => down::run(&place(&args.lab)?, contexts, printer)?,
+        C::Ls(args) => {
+            let names = match &args.lab {
+                Some(name) => vec![name.clone()],
+                None => Place::names(data_root),
+            };
+            let labs = names.iter().map(|name| State::load(Place::of(data_root, run_root, name)?));
+            show::list(&args, &labs.try_collect_vec()?, printer)?;
+        }
+        C::Exec(args) => return exec::run(&args, &State::load(place(&args.lab)?)?),
+        C::Cut(args) => wires::cut(&args, State::load(place(&args.lab)?)?)?,
+        C::Heal(args) => wires::heal(&args, State::load(place(&args.lab)?)?)?,
+        C::Slow(args) => wires::slow(&args, State::load(place(&args.lab)?)?)?,
+        C::Kill(args) => power::kill(&args, State::load(place(&args.lab)?)?, printer)?,
+        C::Stop(args) => power::stop(&args, &State::load(place(&args.lab)?)?, printer)?,
+        C::Start(args) => power::start(&args, State::load(place(&args.lab)?)?, printer)?,
+    }
+    Ok(Exit::OK)
+}
+
+/// Converts an error with its causes to a single line.
+fn failed(error: &(dyn std::error::Error + 'static)) -> Failure {
+    Failure::from_error(error)
+}

@@ -1,0 +1,64 @@
+//! `hoist lab ls`
+
+use hoist_args::lab::LsArgs;
+use hoist_cli_base::{
+    failure::Failure,
+    format::{List, Row},
+    printer::Printer,
+};
+use hoist_toolbox::Collect;
+
+use super::{machine, state::State};
+
+const LIST: List<'_> = List {
+    headings: &[
+        ("Lab", "LAB"),
+        ("Name", "NAME"),
+        ("Role", "ROLE"),
+        ("Address", "ADDRESS"),
+        ("State", "STATE"),
+        ("Context", "CONTEXT"),
+        ("Faults", "FAULTS"),
+    ],
+    columns: "{{.Name}}\t{{.Role}}\t{{.Address}}\t{{.State}}\t{{.Context}}\t{{.Faults}}",
+    quiet: "{{.Name}}",
+    may_cut: &["Faults"],
+};
+
+/// The columns if there are several labs.
+const SEVERAL: List<'_> =
+    List { columns: "{{.Lab}}\t{{.Name}}\t{{.Role}}\t{{.Address}}\t{{.State}}\t{{.Context}}\t{{.Faults}}", ..LIST };
+
+pub fn list(args: &LsArgs, labs: &[State], printer: Printer) -> Result<(), Failure> {
+    let mut rows = Vec::new();
+    for (state, node) in labs.iter().flat_map(|state| state.record.nodes.iter().map(move |node| (state, node))) {
+        let runs = machine::daemon(&state.place, &node.name)?.is_some();
+        let deaf = |from: &str, to: &str| state.record.cuts.contains(&(from.to_owned(), to.to_owned()));
+        let mut faults: Vec<String> = state
+            .record
+            .nodes
+            .iter()
+            .filter_map(|other| match (deaf(&other.name, &node.name), deaf(&node.name, &other.name)) {
+                (true, true) => Some(format!("cut off from {}", other.name)),
+                (true, false) => Some(format!("does not hear {}", other.name)),
+                (false, true) => Some(format!("not heard by {}", other.name)),
+                (false, false) => None,
+            })
+            .collect_vec();
+        if !node.slow.is_empty() {
+            faults.push(format!("slow ({})", node.slow));
+        }
+        rows.push(
+            Row::new()
+                .set("Address", node.address.to_string())
+                .set("Context", state.place.context(&node.name))
+                .set("Faults", faults.join(", "))
+                .set("Lab", state.place.name.as_str())
+                .set("Name", node.name.as_str())
+                .set("Role", if node.manager { "manager" } else { "worker" })
+                .set("State", if runs { "running" } else { "down" }),
+        );
+    }
+    let list = if labs.len() > 1 { SEVERAL } else { LIST };
+    list.print(printer, args.format.format.as_deref(), args.quiet, false, rows)
+}

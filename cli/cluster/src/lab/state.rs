@@ -1,0 +1,179 @@
+//! A lab's definition, which is stored in a file next to its machines' data.
+
+use std::{
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
+
+use hoist_cli_base::failure::Failure;
+use hoist_network::lab::Lab;
+use hoist_toolbox::{Collect, DeserializeFields, json};
+use hoist_toolbox::{Order, SortedSet};
+use hoist_toolbox::{Replace, instance::instance};
+use serde::Serialize;
+
+const VERSION: u32 = 1;
+const FILE: &str = "lab.json";
+/// The name of a lab if none is given.
+const USUAL: &str = "lab";
+/// The maximum length of a socket's directory: that of its whole path, less the name of the socket itself.
+const SOCKET_DIR: usize = 90;
+
+/// The location of a lab.
+#[derive(Debug, Clone)]
+pub struct Place {
+    pub name: String,
+    /// The images, containers and cluster state of all machines.
+    pub data: PathBuf,
+    /// Sockets and namespaces.
+    pub run: PathBuf,
+}
+
+impl Place {
+    /// # Errors
+    /// For a name that cannot be part of a link's name, a path and a context's name.
+    pub fn of(data_root: &Path, run_root: &Path, name: &str) -> Result<Self, Failure> {
+        let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+        if name.is_empty() || name.len() > 12 || name.starts_with('-') || !name.chars().all(good) {
+            let rule = "expected 1 to 12 lower-case letters, digits and '-', not beginning with '-'";
+            return Err(Failure::usage(format!("invalid lab name {name:?}: {rule}")));
+        }
+        let run = run_root.join("lab").join(name);
+        if run.as_os_str().len() > SOCKET_DIR {
+            let words = format!("the path {} is too long for the machines' sockets", run.display());
+            return Err(Failure::new(words).hint("use a shorter --run-root"));
+        }
+        Ok(Self { name: name.to_owned(), data: data_root.join("lab").join(name), run })
+    }
+
+    /// Returns the names of all labs, or the default name if there are none.
+    pub fn names(data_root: &Path) -> Vec<String> {
+        let entries = fs_err::read_dir(data_root.join("lab")).into_iter().flatten().flatten();
+        let labs = entries.filter(|entry| entry.path().join(FILE).exists());
+        let mut names: Vec<String> = labs.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect_vec();
+        names.order();
+        if names.is_empty() { vec![USUAL.to_owned()] } else { names }
+    }
+
+    fn file(&self) -> PathBuf {
+        self.data.join(FILE)
+    }
+
+    pub fn exists(&self) -> bool {
+        self.file().exists()
+    }
+
+    /// Returns the machines' namespaces.
+    pub fn lab(&self) -> Lab {
+        Lab::at(&self.run)
+    }
+
+    /// Returns the name of the link between this machine and the lab.
+    pub fn link(&self) -> String {
+        format!("hl-{}", self.name)
+    }
+
+    pub fn data_root(&self, node: &str) -> PathBuf {
+        self.data.join(node)
+    }
+
+    pub fn run_root(&self, node: &str) -> PathBuf {
+        self.run.join(node)
+    }
+
+    /// Returns the path of the daemon's configuration on a machine.
+    pub fn config(&self, node: &str) -> PathBuf {
+        self.data.join(format!("{node}.json"))
+    }
+
+    /// Returns the parent cgroup of a machine's containers, which differs from that of any other lab with the same
+    /// name.
+    pub fn cgroup(&self, node: &str) -> String {
+        format!("hoist-lab-{}-{node}-{}", self.name, instance(&self.data))
+    }
+
+    /// Returns the name of the context with which commands reach a machine.
+    pub fn context(&self, node: &str) -> String {
+        format!("{}-{node}", self.name)
+    }
+}
+
+/// A lab.
+#[derive(Debug, Clone)]
+pub struct State {
+    pub place: Place,
+    pub record: Record,
+}
+
+/// The contents of the file.
+#[derive(Debug, Clone, Serialize, DeserializeFields)]
+pub struct Record {
+    version: u32,
+    pub subnet: String,
+    /// This machine's own address in the lab.
+    pub gateway: IpAddr,
+    pub nodes: Vec<Node>,
+    /// The interrupted directions: the sender, and the machine that does not receive its packets.
+    pub cuts: SortedSet<(String, String)>,
+}
+
+impl Record {
+    pub fn new(subnet: &str, gateway: IpAddr, nodes: Vec<Node>) -> Self {
+        Self { version: VERSION, subnet: subnet.to_owned(), gateway, nodes, cuts: SortedSet::new() }
+    }
+}
+
+/// A machine of a lab.
+#[derive(Debug, Clone, Serialize, DeserializeFields)]
+pub struct Node {
+    pub name: String,
+    pub address: IpAddr,
+    pub manager: bool,
+    /// A description of the impairments of its link; empty if there are none.
+    #[serde(default)]
+    pub slow: String,
+    /// Whether its power is cut: then not even its kernel answers.
+    #[serde(default)]
+    pub off: bool,
+}
+
+impl State {
+    pub fn load(place: Place) -> Result<Self, Failure> {
+        if !place.exists() {
+            let words = format!("lab {:?} does not exist", place.name);
+            return Err(Failure::new(words).hint("create it with: hoist lab up --managers 3 --workers 4"));
+        }
+        let file = place.file();
+        let record: Record = json::from_slice(&fs_err::read(&file)?)
+            .map_err(|err| Failure::new(format!("{} is malformed: {err}", file.display())))?;
+        if record.version != VERSION {
+            let words = format!(
+                "{} has version {}, but this release supports only version {VERSION}",
+                file.display(),
+                record.version
+            );
+            return Err(Failure::new(words));
+        }
+        Ok(Self { place, record })
+    }
+
+    /// Writes the file atomically.
+    pub fn save(&self) -> Result<(), Failure> {
+        let file = self.place.file();
+        Ok(Replace::PUBLIC.durable(false).write(&file, json::to_string_pretty(&self.record)?.as_bytes())?)
+    }
+
+    /// Returns the machines with these names, in the given order.
+    pub fn named(&self, names: &[String]) -> Result<Vec<&Node>, Failure> {
+        names
+            .iter()
+            .map(|name| {
+                self.record.nodes.iter().find(|node| node.name == *name).ok_or_else(|| {
+                    let all: Vec<&str> = self.record.nodes.iter().map(|node| node.name.as_str()).collect_vec();
+                    Failure::new(format!("there is no machine {name:?} in the lab"))
+                        .hint(format!("the machines are {}", all.join(", ")))
+                })
+            })
+            .try_collect_vec()
+    }
+}

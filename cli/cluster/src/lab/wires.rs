@@ -1,0 +1,104 @@
+//! `hoist lab cut`, `heal` and `slow`
+
+use std::net::IpAddr;
+
+use hoist_args::lab::{CutArgs, HealArgs, SlowArgs};
+use hoist_cli_base::failure::Failure;
+use hoist_network::lab::Shape;
+use hoist_proto::unit;
+use hoist_toolbox::{Collect, SortedSet};
+
+use super::{
+    failed,
+    state::{Node, State},
+};
+
+pub fn cut(args: &CutArgs, mut state: State) -> Result<(), Failure> {
+    let inside: SortedSet<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect();
+    let outside: SortedSet<String> = if args.from.is_empty() {
+        state.record.nodes.iter().map(|node| node.name.clone()).filter(|name| !inside.contains(name)).collect()
+    } else {
+        state.named(&args.from)?.iter().map(|node| node.name.clone()).collect()
+    };
+    if let Some(both) = inside.intersection(&outside).next() {
+        return Err(Failure::usage(format!("{both} cannot be cut off from itself")));
+    }
+    for one in &inside {
+        for other in &outside {
+            if !args.speaks {
+                state.record.cuts.insert((one.clone(), other.clone()));
+            }
+            if !args.hears {
+                state.record.cuts.insert((other.clone(), one.clone()));
+            }
+        }
+    }
+    apply(&state)
+}
+
+pub fn heal(args: &HealArgs, mut state: State) -> Result<(), Failure> {
+    let nodes: SortedSet<String> = if args.nodes.is_empty() {
+        state.record.nodes.iter().map(|node| node.name.clone()).collect()
+    } else {
+        state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect()
+    };
+    state.record.cuts.retain(|(from, to)| !nodes.contains(from) && !nodes.contains(to));
+    for node in state.record.nodes.iter_mut().filter(|node| nodes.contains(&node.name) && !node.slow.is_empty()) {
+        state.place.lab().shape(&node.name, Shape::default()).map_err(|err| failed(&err))?;
+        node.slow.clear();
+    }
+    apply(&state)
+}
+
+pub fn slow(args: &SlowArgs, mut state: State) -> Result<(), Failure> {
+    let usage = |flag: &str, err: &dyn std::fmt::Display| Failure::usage(format!("invalid value for --{flag}: {err}"));
+    let duration = |flag: &str, text: &Option<String>| {
+        text.as_deref()
+            .map_or(Ok(std::time::Duration::ZERO), |text| unit::parse_duration(text).map_err(|err| usage(flag, &err)))
+    };
+    let rate = args.rate.as_deref().map(unit::parse_bytes).transpose().map_err(|err| usage("rate", &err))?;
+    let rate = rate.map(u32::try_from).transpose().map_err(|_| usage("rate", &"the maximum is 4g per second"))?;
+    let loss = args.loss.unwrap_or(0.0);
+    if !(0.0..=100.0).contains(&loss) {
+        return Err(usage("loss", &"expected a number from 0 to 100"));
+    }
+    let shape = Shape {
+        rate: rate.filter(|rate| *rate > 0),
+        delay: duration("delay", &args.delay)?,
+        jitter: duration("jitter", &args.jitter)?,
+        loss: loss / 100.0,
+    };
+    if shape == Shape::default() {
+        return Err(
+            Failure::usage("--rate, --delay or --loss is missing").hint("to remove all limits, use hoist lab heal")
+        );
+    }
+    let words = [("rate", &args.rate), ("delay", &args.delay), ("jitter", &args.jitter)];
+    let mut words: Vec<String> =
+        words.iter().filter_map(|(word, value)| Some(format!("{word} {}", value.as_deref()?))).collect_vec();
+    words.extend(args.loss.map(|loss| format!("loss {loss}%")));
+    let names: Vec<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect_vec();
+    for name in names {
+        let outcome = state.place.lab().shape(&name, shape);
+        if let Some(node) = state.record.nodes.iter_mut().find(|node| node.name == name) {
+            // The previous settings are gone even after a failure.
+            node.slow = if outcome.is_ok() { words.join(", ") } else { String::new() };
+        }
+        state.save()?;
+        outcome.map_err(|err| failed(&err))?;
+    }
+    Ok(())
+}
+
+/// Makes each machine drop the packets of those from which it is disconnected.
+pub(super) fn apply(state: &State) -> Result<(), Failure> {
+    for node in &state.record.nodes {
+        let mute = |other: &&Node| {
+            node.off || other.off || state.record.cuts.contains(&(other.name.clone(), node.name.clone()))
+        };
+        let mut sources: Vec<IpAddr> = state.record.nodes.iter().filter(mute).map(|other| other.address).collect_vec();
+        sources.extend(node.off.then_some(state.record.gateway));
+        state.place.lab().deafen(&node.name, &sources).map_err(|err| failed(&err))?;
+    }
+    state.save()
+}

@@ -1,0 +1,13 @@
+//! hoist-cli-cluster: the commands for clusters, their nodes, services, secrets and devices, and for the lab.
+//!
+//! Each command has its own file, in the directory for its kind of object.
+
+#![forbid(unsafe_code)]
+
+pub mod device;
+pub mod file;
+pub mod gpu;
+pub mod lab;
+pub mod node;
+pub mod service;
+pub mod swarm;

@@ -1,0 +1,42 @@
+//! Commands for nodes.
+
+pub mod inspect;
+pub mod ls;
+pub mod ps;
+pub mod rm;
+pub mod role;
+pub mod update;
+
+use std::time::Duration;
+
+use hoist_cli_base::{Context, client::path_segment, failure::Failure};
+use serde_json::Value;
+
+const ATTEMPTS: usize = 20;
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Returns a node's path in the API.
+pub fn path(name: &str) -> String {
+    format!("/nodes/{}", path_segment(name))
+}
+
+/// Reads a node, changes its spec, and writes it back, unless the node has changed meanwhile. Then tries again.
+pub async fn change(
+    cx: &Context,
+    name: &str,
+    change: impl Fn(&mut Value) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    // Nodes report their status continually, and each report creates a new version.
+    for _ in 0..ATTEMPTS {
+        let mut node: Value = cx.client.get(path(name)).read().await?;
+        change(&mut node["Spec"])?;
+        let version = node["Version"]["Index"].as_u64().unwrap_or_default();
+        let id = node["ID"].as_str().unwrap_or_default();
+        let request = cx.client.post(format!("{}/update", path(id))).query("version", version.to_string());
+        match request.json(&node["Spec"])?.done().await {
+            Err(err) if err.status() == Some(409) => tokio::time::sleep(PAUSE).await,
+            other => return Ok(other?),
+        }
+    }
+    Err(Failure::new(format!("cannot update node {name}, because it changes too often; try again")))
+}

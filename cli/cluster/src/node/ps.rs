@@ -1,0 +1,31 @@
+//! `hoist node ps`
+
+use hoist_args::node::PsArgs;
+use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use serde_json::Value;
+
+use crate::service::ps;
+
+/// Lists the tasks of nodes, or of this node if none is given.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: PsArgs) -> Outcome {
+    let mut names = args.nodes.clone();
+    if names.is_empty() {
+        names.push("self".to_owned());
+    }
+    let mut filter = ps::own_filters(&args.list)?;
+    let mut failures: Vec<Failure> = Vec::new();
+    for name in &names {
+        match cx.client.get(super::path(name)).read::<Value>().await {
+            Ok(node) => filter.entry("node".into()).or_default().push(node["ID"].as_str().unwrap_or_default().into()),
+            Err(error) => failures.push(error.into()),
+        }
+    }
+    if failures.len() < names.len() {
+        ps::show(cx, &filter, &args.list).await?;
+    }
+    for failure in &failures {
+        cx.printer.failure(failure);
+    }
+    Ok(if failures.is_empty() { Exit::OK } else { Exit::FAILED })
+}

@@ -1,0 +1,51 @@
+//! Resolves an image's digest at its registry, so that all nodes run the same image.
+
+use std::time::Duration;
+
+use hoist_cli_base::{Context, client::path_segment, credentials};
+use hoist_docker::dto::service as dto;
+use hoist_toolbox::Collect;
+
+/// How long to wait for a registry. Nodes can also find the image by its name alone.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Pins the image to the digest that its name currently has at the registry. If that is unknown, prints a message and
+/// keeps the name.
+#[hoist_toolbox::boxed(local)]
+pub async fn resolve(cx: &Context, spec: &mut dto::ServiceSpec) {
+    let Some(container) = &mut spec.task_template.container_spec else { return };
+    if container.image.contains('@') {
+        return;
+    }
+    let auth = credentials::header_for(cx, &container.image).ok().flatten();
+    let path = format!("/distribution/{}/json", path_segment(&container.image));
+    let found = cx.client.get(path).header_opt("x-registry-auth", auth).read::<serde_json::Value>();
+    let Ok(Ok(found)) = tokio::time::timeout(PATIENCE, found).await else {
+        cx.printer.say(format!(
+            "cannot get the digest of image {} from a registry; each node will use the image that it has or finds \
+            under this name, which may differ",
+            container.image
+        ));
+        return;
+    };
+    if let Some(digest) = found["Descriptor"]["digest"].as_str() {
+        let name = &container.image;
+        let tagged = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+        container.image = if tagged { format!("{name}@{digest}") } else { format!("{name}:latest@{digest}") };
+    }
+    let platforms = found["Platforms"].as_array().cloned().unwrap_or_default();
+    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+    spec.task_template.placement.get_or_insert_default().platforms = platforms
+        .iter()
+        .map(|platform| dto::Platform { architecture: text(&platform["architecture"]), os: text(&platform["os"]) })
+        .collect_vec();
+}
+
+/// Returns the image's name with its current digest at the registry, or only the name if the digest is unknown.
+#[hoist_toolbox::boxed(local)]
+pub async fn pinned(cx: &Context, name: &str) -> String {
+    let mut spec = dto::ServiceSpec::default();
+    spec.task_template.container_spec.get_or_insert_default().image = name.to_owned();
+    resolve(cx, &mut spec).await;
+    spec.task_template.container_spec.map_or_else(|| name.to_owned(), |container| container.image)
+}

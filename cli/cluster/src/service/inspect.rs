@@ -1,0 +1,47 @@
+//! `hoist service inspect`
+
+use hoist_args::service::InspectArgs;
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::path_segment,
+    each::{gather, inspected},
+    failure::Failure,
+    format::Kind,
+};
+use hoist_docker::dto::{network::Network, service as dto};
+use hoist_toolbox::json;
+
+use super::{hint, path, pretty};
+
+/// Shows the details of services.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
+    if args.pretty && args.format.as_deref().is_some_and(|format| !format.is_empty()) {
+        return Err(Failure::new("--format is incompatible with human friendly format"));
+    }
+    let (found, failures) = gather(cx, &args.services, |name| async move {
+        match cx.client.get(path(name)).query("insertDefaults", "true").read().await {
+            Ok(value) => Ok(value),
+            Err(err) => Err(hint(cx, err.into(), name).await),
+        }
+    })
+    .await;
+    if !args.pretty {
+        return inspected(cx, args.format.as_deref(), Kind::Service, found, &failures);
+    }
+    for value in found {
+        let mut service: dto::Service = json::from_value(&value)?;
+        for network in &mut service.spec.task_template.networks {
+            // If the network has been removed meanwhile, keep its ID.
+            let asked = cx.client.get(format!("/networks/{}", path_segment(&network.target)));
+            if let Ok(Network { name, .. }) = asked.answer().await {
+                network.target = name;
+            }
+        }
+        cx.printer.text(pretty::pretty(&service))?;
+    }
+    for failure in &failures {
+        cx.printer.failure(failure);
+    }
+    Ok(if failures.is_empty() { Exit::OK } else { Exit::FAILED })
+}

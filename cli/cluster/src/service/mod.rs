@@ -1,0 +1,96 @@
+//! Commands for services.
+
+pub mod converge;
+pub mod create;
+pub mod explain;
+pub mod image;
+pub mod inspect;
+pub mod logs;
+pub mod ls;
+mod pretty;
+pub mod ps;
+pub mod rebalance;
+pub mod rm;
+pub mod rollback;
+pub mod scale;
+pub mod update;
+
+use hoist_cli_base::{Context, client::path_segment, failure::Failure, spec};
+use hoist_docker::dto::{file::File, service as dto};
+use hoist_toolbox::{SortedMap, suggest};
+use serde_json::json;
+
+/// Returns a service's path in the API.
+pub fn path(name: &str) -> String {
+    format!("/services/{}", path_segment(name))
+}
+
+/// Returns a service. If it does not exist, the failure suggests similar names.
+#[hoist_toolbox::boxed(local)]
+pub async fn get(cx: &Context, name: &str) -> Result<dto::Service, Failure> {
+    match cx.client.get(path(name)).answer().await {
+        Ok(service) => Ok(service),
+        Err(err) => Err(hint(cx, err.into(), name).await),
+    }
+}
+
+/// Adds similar names as a hint if a service does not exist.
+#[hoist_toolbox::boxed(local)]
+pub async fn hint(cx: &Context, failure: Failure, name: &str) -> Failure {
+    if !failure.is_not_found() {
+        return failure;
+    }
+    let Ok(services) = cx.client.get("/services").answer::<Vec<dto::Service>>().await else { return failure };
+    match suggest::did_you_mean(&suggest::nearest(name, services.iter().map(|one| one.spec.name.as_str()))) {
+        Some(hint) => failure.hint(hint),
+        None => failure,
+    }
+}
+
+/// Returns the IDs of all secrets and configs by name, each only if the flags use any.
+async fn files(cx: &Context, secrets: bool, configs: bool) -> Result<spec::service::Files, Failure> {
+    let mut files = spec::service::Files::default();
+    for (wanted, path, ids) in [(secrets, "/secrets", &mut files.secrets), (configs, "/configs", &mut files.configs)] {
+        if wanted {
+            let all: Vec<File> = cx.client.get(path).answer().await?;
+            ids.extend(all.into_iter().map(|file| (file.spec.name, file.id)));
+        }
+    }
+    Ok(files)
+}
+
+/// Returns the names of nodes by ID; empty if the nodes cannot be listed.
+#[hoist_toolbox::boxed(local)]
+pub async fn node_names(cx: &Context) -> SortedMap<String, String> {
+    let nodes = cx.client.get("/nodes").read::<Vec<serde_json::Value>>().await.unwrap_or_default();
+    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+    nodes.iter().map(|node| (text(&node["ID"]), text(&node["Description"]["Hostname"]))).collect()
+}
+
+/// Replaces a service's definition, unless it has changed since it was read.
+async fn post(
+    cx: &Context,
+    service: &dto::Service,
+    spec: &dto::ServiceSpec,
+    rollback: bool,
+    auth: Option<String>,
+) -> Result<(), Failure> {
+    let updated: dto::Updated = cx
+        .client
+        .post(format!("/services/{}/update", service.id))
+        .query("version", service.version.index.to_string())
+        .query_opt("rollback", rollback.then_some("previous"))
+        .header_opt("x-registry-auth", auth)
+        .json(spec)?
+        .answer()
+        .await?;
+    for warning in updated.warnings.iter().flatten() {
+        cx.printer.warn(warning);
+    }
+    Ok(())
+}
+
+/// Returns a filter with a single value.
+fn only(key: &str, value: &str) -> String {
+    json!({ key: [value] }).to_string()
+}

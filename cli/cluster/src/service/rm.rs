@@ -1,0 +1,18 @@
+//! `hoist service rm`
+
+use hoist_args::service::NamesArgs;
+use hoist_cli_base::{Context, Outcome, each::each};
+
+use super::{hint, path};
+
+/// Removes services.
+#[hoist_toolbox::boxed(local)]
+pub async fn run(cx: &Context, args: NamesArgs) -> Outcome {
+    each(cx, &args.services, |name| async move {
+        match cx.client.delete(path(name)).done().await {
+            Ok(()) => Ok(name.to_owned()),
+            Err(err) => Err(hint(cx, err.into(), name).await),
+        }
+    })
+    .await
+}

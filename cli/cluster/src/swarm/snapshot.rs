@@ -1,0 +1,135 @@
+//! `hoist swarm snapshot save` and `hoist swarm snapshot restore`
+
+use std::{
+    io::{self, BufRead, IsTerminal},
+    path::Path,
+};
+
+use hoist_args::swarm::{RestoreArgs, SaveArgs};
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::{file_body, path_segment},
+    failure::Failure,
+};
+use hoist_docker::dto::{service::Service, swarm::SNAPSHOT_KEY as KEY};
+use hoist_link::UnlockKey;
+use hoist_toolbox::{Collect, Replace, SortedMap};
+use serde_json::Value;
+
+/// Writes the cluster's whole state to an encrypted file.
+#[hoist_toolbox::boxed(local)]
+pub async fn save(cx: &Context, args: SaveArgs) -> Outcome {
+    let given = args.key_file.as_deref().map(read_key).transpose()?;
+    let key = given.clone().unwrap_or_else(UnlockKey::random);
+    let request = cx.client.post("/hoist/v1/swarm/snapshot").header(KEY, key.to_string());
+    let sealed = request.bytes().await?;
+    Replace::PRIVATE.write(&args.file, &sealed)?;
+    if args.quiet {
+        if given.is_none() {
+            cx.printer.line(key.to_string())?;
+        }
+        return Ok(Exit::OK);
+    }
+    cx.printer.line(format!("Saved the swarm to {}.", args.file.display()))?;
+    if given.is_none() {
+        cx.printer.line(format!(
+            "To restore it, run `hoist swarm snapshot restore {}` and provide the following key:\n\n    {key}\n\n\
+             Please remember to store this key in a password manager, since the file cannot be restored without it.",
+            args.file.display()
+        ))?;
+    }
+    let images = images(cx).await?;
+    let local: Vec<&str> =
+        images.iter().filter(|(_, found)| **found == Found::Built).map(|(name, _)| &**name).collect_vec();
+    if !local.is_empty() {
+        cx.printer.warn(format!(
+            "the file does not contain images, and these images of services are not in a registry: {0}. Save them too: \
+             hoist save -o images.tar {0}",
+            local.join(" ")
+        ));
+    }
+    Ok(Exit::OK)
+}
+
+/// The origin of a service's image on this machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Found {
+    Missing,
+    Pulled,
+    /// Built or loaded here. If it is lost, it cannot be pulled again.
+    Built,
+}
+
+/// Returns the origin of each service's image.
+async fn images(cx: &Context) -> Result<SortedMap<String, Found>, Failure> {
+    let services: Vec<Service> = cx.client.get("/services").answer().await?;
+    let mut images = SortedMap::new();
+    for service in services {
+        let Some(name) = service.spec.task_template.container_spec.map(|container| container.image) else { continue };
+        if images.contains_key(&name) {
+            continue;
+        }
+        let image = cx.client.get(format!("/images/{}/json", path_segment(&name))).read::<Value>().await;
+        let found = match image.map_err(Failure::from) {
+            Ok(image) if image["RepoDigests"].as_array().is_some_and(|digests| !digests.is_empty()) => Found::Pulled,
+            Ok(_) => Found::Built,
+            Err(failure) if failure.is_not_found() => Found::Missing,
+            Err(failure) => return Err(failure),
+        };
+        images.insert(name, found);
+    }
+    Ok(images)
+}
+
+/// Restores the cluster from a file, with this machine as its only manager.
+#[hoist_toolbox::boxed(local)]
+pub async fn restore(cx: &Context, args: RestoreArgs) -> Outcome {
+    let file = fs_err::tokio::File::open(&args.file).await?;
+    let key = match args.key_file.as_deref() {
+        Some(file) => read_key(file)?,
+        None => {
+            if io::stdin().is_terminal() {
+                cx.printer.raw_err(b"Enter the snapshot's key: ")?;
+            }
+            let mut line = String::new();
+            io::stdin().lock().read_line(&mut line)?;
+            parse(&line, "standard input")?
+        }
+    };
+    let node: String = cx
+        .client
+        .post("/hoist/v1/swarm/restore")
+        .query("listen", &args.listen_addr)
+        .query("advertise", args.advertise_addr.as_deref().unwrap_or_default())
+        .query("data-path", args.data_path_addr.as_deref().unwrap_or_default())
+        .header(KEY, key.to_string())
+        .stream(file_body(file), "application/octet-stream")
+        .read()
+        .await?;
+    cx.printer.line(format!(
+        "Swarm restored: current node ({node}) is now its only manager.\n\n\
+         Workers that know this machine's address reconnect automatically. Other managers and workers must leave the\n\
+         swarm and join it again. Check 'hoist node ls', and remove lost nodes with 'hoist node rm'."
+    ))?;
+    let images = images(cx).await?;
+    let missing: Vec<&str> =
+        images.iter().filter(|(_, found)| **found == Found::Missing).map(|(name, _)| &**name).collect_vec();
+    if !missing.is_empty() {
+        cx.printer.warn(format!(
+            "this machine does not have these images of services: {}. Load those that are not in a registry or on a \
+            worker: hoist load -i images.tar",
+            missing.join(" ")
+        ));
+    }
+    Ok(Exit::OK)
+}
+
+fn read_key(file: &Path) -> Result<UnlockKey, Failure> {
+    parse(&fs_err::read_to_string(file)?, &file.display().to_string())
+}
+
+fn parse(text: &str, place: &str) -> Result<UnlockKey, Failure> {
+    text.trim()
+        .parse()
+        .map_err(|_| Failure::new(format!("{place}: invalid snapshot key: expected a key that begins with SWMKEY-1-")))
+}
