@@ -1,6 +1,6 @@
 //! hoist-args: the commands and flags of the command line, with Docker's names: one file per kind of object.
 //!
-//! What the commands do is in `hoist-cli`. A change there does not compile again what is derived here.
+//! The commands are implemented in the other crates of `cli/`, so changing one does not compile this crate again.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Gives clap the flags of a struct with `#[derive(Flags)]`.
+//! Defines the flags of a struct with `#[derive(Flags)]` for clap.
 //!
 //! `Flags` replaces clap's derive `Args` and has the same attributes: `flatten`, `subcommand` on an `Option`, `skip`, `id`,
 //! `value_enum`, `default_value_t = …`, `long` and `short` with or without a value, and `method = value` for any other
