@@ -5,11 +5,6 @@ use std::{env, error::Error, path::Path, process::Command};
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
-    // A program at a fixed address needs no relocations at each start: there are about fifty thousand, on 240 pages
-    // that processes could then not share. Libraries, heap and stack stay at random addresses.
-    if env::var("CARGO_CFG_TARGET_OS")? == "linux" && env::var("CARGO_CFG_TARGET_ENV")? == "gnu" {
-        println!("cargo:rustc-link-arg-bins=-no-pie");
-    }
     program("hello", "src/builtin/web")?;
     program("steps", "src/builtin/steps")
 }

@@ -33,7 +33,6 @@ pub use settings::DaemonSettings;
 use std::sync::Arc;
 
 use hoist_cli::DaemonFlags;
-use hoist_toolbox::task;
 use ready::Ready;
 
 /// Runs the daemon until it is stopped.
@@ -112,7 +111,7 @@ fn threads(name: &str) -> Result<tokio::runtime::Runtime, DaemonError> {
 async fn measure(devices: hoist_device::Devices) {
     loop {
         let here = devices.clone();
-        let any = task::spawn_blocking(move || here.look()).await.unwrap_or(false);
+        let any = tokio::task::spawn_blocking(move || here.look()).await.unwrap_or(false);
         let pause = if any { hoist_device::MEASURE_EVERY } else { SELDOM };
         tokio::time::sleep(pause).await;
     }
@@ -120,19 +119,13 @@ async fn measure(devices: hoist_device::Devices) {
 
 /// Returns memory to the system after a short peak, such as a large deployment or a build.
 async fn give_memory_back() {
-    // Much of the code that the start has used is not needed again.
-    tokio::time::sleep(START).await;
-    let mut rest = hoist_toolbox::blocking(hoist_runtime::memory::Rest::after_start).await;
     let mut freed = hoist_runtime::memory::Freed::now();
     loop {
         tokio::time::sleep(GIVE_BACK_EVERY).await;
         freed.look();
-        rest.look();
     }
 }
 
-/// The time after which everything that begins with the daemon runs.
-const START: std::time::Duration = std::time::Duration::from_secs(1);
 const GIVE_BACK_EVERY: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Interval of measurements on a machine without devices that can be measured.
@@ -170,9 +163,9 @@ async fn serve(
     for listener in listeners {
         servers.spawn_on(hoist_api::serve(listener, router.clone(), stop.clone()), requests);
     }
-    let measuring = task::spawn(measure(rooms.state.engine.devices().clone()));
-    let reloading = task::spawn(reload::on_hangup(flags, settings.clone(), rooms.state.clone(), hangups));
-    let giving_back = task::spawn(give_memory_back());
+    let measuring = tokio::spawn(measure(rooms.state.engine.devices().clone()));
+    let reloading = tokio::spawn(reload::on_hangup(flags, settings.clone(), rooms.state.clone(), hangups));
+    let giving_back = tokio::spawn(give_memory_back());
     names::take_over(&roots.run);
     ready.ready();
     service::tell("READY=1");

@@ -1,4 +1,4 @@
-//! The program. Its code is in `lib.rs`, which is compiled while the command line's crate still is.
+//! The binary. Its code is in `lib.rs`.
 #![forbid(unsafe_code)]
 
 fn main() -> std::process::ExitCode {

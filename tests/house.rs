@@ -102,7 +102,7 @@ const HOUSE: &[(&str, &[&str])] = &[
             "hoist-device",
         ],
     ),
-    ("hoist-args", &["hoist-macros", "hoist-proto"]),
+    ("hoist-args", &["hoist-proto"]),
     // The command line knows the API's types, but not the server.
     ("hoist-cli-base", &["hoist-args", "hoist-docker", "hoist-proto", "hoist-template", "hoist-runtime"]),
     ("hoist-cli-engine", &["hoist-args", "hoist-cli-base", "hoist-docker", "hoist-proto", "hoist-image"]),
@@ -295,7 +295,7 @@ fn places_of(line: impl Fn(&str) -> bool) -> Vec<String> {
 /// Code that must exist only once: its description, a text that every copy would contain, and its file.
 const ONCE: &[(&str, &str, &str)] = &[
     ("the label of a Compose project", "\"com.docker.compose.project\"", "proto/src/label.rs"),
-    ("a blocking call that passes panics on", ".try_into_panic()", "toolbox/src/task.rs"),
+    ("a blocking call that passes panics on", ".try_into_panic()", "toolbox/src/blocking.rs"),
     ("the units of durations", "\"us\" |", "toolbox/src/unit/duration.rs"),
     ("the units of sizes", "\"gb\" | \"gib\"", "toolbox/src/unit/bytes.rs"),
     ("a TLS check that accepts any certificate", "ServerCertVerified::assertion()", "toolbox/src/tls.rs"),
@@ -305,43 +305,6 @@ const ONCE: &[(&str, &str, &str)] = &[
 fn each_tool_is_defined_once() {
     for (what, text, home) in ONCE {
         assert_eq!(places_of(|line| line.contains(text)), [*home], "{what}");
-    }
-}
-
-/// Calls for which the compiler generates much code each time: the call, what to use instead, and the files and folders
-/// that need the original.
-const COSTLY: &[(&str, &str, &[&str])] = &[
-    // Log lines and snapshots borrow from their text.
-    (
-        "serde_json::from_",
-        "hoist_toolbox::json",
-        &["toolbox/", "agent/engine/src/logs.rs", "manager/store/src/snapshot.rs"],
-    ),
-    ("serde_json::to_value", "hoist_toolbox::json", &[]),
-    ("tokio::spawn(", "hoist_toolbox::task", &[]),
-    ("tokio::task::spawn_blocking(", "hoist_toolbox::task", &["toolbox/"]),
-    (".sort_by", "hoist_toolbox::Order", &["toolbox/", "manager/", "agent/device/choice/", "template/"]),
-    ("BTreeMap", "hoist_toolbox::SortedMap", &["toolbox/"]),
-    ("BTreeSet", "hoist_toolbox::SortedSet", &["toolbox/"]),
-    ("async_trait]", "hoist_toolbox::boxed", &[]),
-    ("axum::serve(", "hoist_api::pages", &["api/src/pages.rs"]),
-    (".serve_with_incoming", "hoist_link::grpc", &["link/src/grpc.rs"]),
-    (".connect_with_connector", "hoist_link::grpc", &["link/src/grpc.rs"]),
-];
-
-/// Tests and the simulation are not part of the program, so they may call anything.
-#[test]
-fn costly_code_is_compiled_once() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for (call, instead, allowed) in COSTLY {
-        let mut callers = places_of(|line| line.contains(call));
-        callers.retain(|file| {
-            let code = std::fs::read_to_string(root.join(file)).unwrap();
-            let program = code.split("#[cfg(test)]\nmod tests {").next().unwrap();
-            let is_allowed = allowed.iter().any(|place| file.starts_with(place));
-            program.contains(call) && !is_allowed && !file.contains("test") && !file.starts_with("manager/simulation/")
-        });
-        assert!(callers.is_empty(), "use {instead} instead of {call}: {callers:?}");
     }
 }
 

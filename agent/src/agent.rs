@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use hoist_proto::{clock::SharedClock, id::NodeId, protocol::Protocol};
-use hoist_toolbox::task::InSet;
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -59,8 +58,8 @@ impl Agent {
         let worker = Worker::load(machine.clone(), &config, records, progress, cancel.clone()).await;
         machine.agent_started().await;
         let keeper = worker.clone();
-        loops.start(async move { keeper.keep().await });
-        loops.start(session::run(config.dispatchers, config.node, worker, cancel.clone()));
+        loops.spawn(async move { keeper.keep().await });
+        loops.spawn(session::run(config.dispatchers, config.node, worker, cancel.clone()));
         Self { machine, cancel, loops, _ends: ends }
     }
 

@@ -1,30 +1,33 @@
 //! The members of this node's overlay networks, as reported by the dispatcher.
 
-use std::net::IpAddr;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use hoist_proto::{
     id::{NetworkId, NodeId, TaskId},
     spec::{NetworkMember, Node, VirtualService},
 };
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap, SortedSet, json};
-use serde::Serialize;
+use hoist_toolbox::json;
+use serde::{Deserialize, Serialize};
 
 /// Everything that was reported. It is stored on disk, so that a daemon that starts while no manager is reachable knows
 /// it too.
-#[derive(Debug, Default, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Overlays {
     /// The address where the node's own tunnels end.
     pub(crate) data_path: Option<IpAddr>,
-    members: SortedMap<String, NetworkMember>,
-    services: SortedMap<String, VirtualService>,
+    members: BTreeMap<String, NetworkMember>,
+    services: BTreeMap<String, VirtualService>,
 }
 
 /// The changes of the cluster's networks in one message.
 #[derive(Debug, Default)]
 pub struct NetworkChanges {
-    pub(crate) of: SortedMap<NetworkId, NetworkChange>,
-    seen: SortedSet<String>,
+    pub(crate) of: BTreeMap<NetworkId, NetworkChange>,
+    seen: BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]
@@ -113,8 +116,8 @@ impl Overlays {
 
     /// Returns all members and services of one network.
     pub(crate) fn of(&self, network: &NetworkId) -> (Vec<NetworkMember>, Vec<VirtualService>) {
-        let members = self.members.values().filter(|member| member.network == *network).cloned().collect_vec();
-        let services = self.services.values().filter(|service| service.network == *network).cloned().collect_vec();
+        let members = self.members.values().filter(|member| member.network == *network).cloned().collect();
+        let services = self.services.values().filter(|service| service.network == *network).cloned().collect();
         (members, services)
     }
 }

@@ -2,6 +2,7 @@
 //! they need.
 
 use std::{
+    collections::BTreeMap,
     net::IpAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -10,8 +11,7 @@ use hoist_proto::{
     id::{ConfigId, NetworkId, NodeId, SecretId, TaskId, VolumeId},
     spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task},
 };
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::overlay::Overlays;
 
@@ -30,20 +30,20 @@ struct Inner {
 #[derive(Default)]
 pub(crate) struct Known {
     pub(crate) assigned: Assigned,
-    pub(crate) secrets: SortedMap<SecretId, Secret>,
-    pub(crate) configs: SortedMap<ConfigId, Config>,
+    pub(crate) secrets: BTreeMap<SecretId, Secret>,
+    pub(crate) configs: BTreeMap<ConfigId, Config>,
 }
 
 /// The assignments as saved on disk, which include no secrets.
-#[derive(Default, Clone, Serialize, DeserializeFields)]
+#[derive(Default, Clone, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Assigned {
     pub(crate) format: u32,
     /// The cluster that assigned these tasks.
     pub(crate) cluster: Option<String>,
-    pub(crate) tasks: SortedMap<TaskId, Task>,
-    pub(crate) networks: SortedMap<NetworkId, ClusterNetwork>,
-    pub(crate) volumes: SortedMap<VolumeId, ClusterVolume>,
+    pub(crate) tasks: BTreeMap<TaskId, Task>,
+    pub(crate) networks: BTreeMap<NetworkId, ClusterNetwork>,
+    pub(crate) volumes: BTreeMap<VolumeId, ClusterVolume>,
     pub(crate) overlays: Overlays,
 }
 
@@ -110,6 +110,6 @@ impl Records {
         let id = id.parse::<TaskId>().ok()?;
         let known = self.known();
         let task = known.assigned.tasks.get(&id)?;
-        Some(task.addresses.iter().flat_map(|given| given.addresses.iter().copied()).collect_vec())
+        Some(task.addresses.iter().flat_map(|given| given.addresses.iter().copied()).collect())
     }
 }

@@ -2,6 +2,7 @@
 //! status of each task is kept.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -11,7 +12,6 @@ use hoist_proto::{
     spec::{TaskState, TaskStatus},
     wire::{TaskStatusUpdate, UpdateTaskStatusRequest, dispatcher_client::DispatcherClient},
 };
-use hoist_toolbox::{Collect, SortedMap};
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -40,8 +40,8 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct State {
-    known: SortedMap<TaskId, TaskStatus>,
-    untold: SortedMap<TaskId, TaskStatus>,
+    known: BTreeMap<TaskId, TaskStatus>,
+    untold: BTreeMap<TaskId, TaskStatus>,
 }
 
 impl Reports {
@@ -69,7 +69,7 @@ impl Reports {
     }
 
     /// Waits for statuses to report, and takes them.
-    async fn next(&self) -> SortedMap<TaskId, TaskStatus> {
+    async fn next(&self) -> BTreeMap<TaskId, TaskStatus> {
         while self.state().untold.is_empty() {
             self.inner.news.notified().await;
         }
@@ -97,7 +97,7 @@ impl Reports {
                     task_id: task.to_string(),
                     status: serde_json::to_vec(status).expect("a status has string keys and memory takes the bytes"),
                 })
-                .collect_vec();
+                .collect();
             let request = UpdateTaskStatusRequest { session_id: session.to_owned(), updates };
             if let Err(error) = client.update_task_status(request).await {
                 let mut state = self.state();

@@ -162,7 +162,7 @@ async fn assignments(mut client: DispatcherClient<Connection>, session: &str, wo
         at = Some(message.results_in);
         // The heartbeats share this task, and must not wait while a thousand assignments are read and applied.
         let (worker, changes) = (worker.clone(), message.changes);
-        let assigning = hoist_toolbox::task::spawn(async move { worker.assign(changes, complete).await });
+        let assigning = tokio::spawn(async move { worker.assign(changes, complete).await });
         if let Err(error) = AbortOnDropHandle::new(assigning).await {
             return Status::internal(format!("failed to apply assignments: {error}"));
         }

@@ -1,7 +1,7 @@
 //! The node's assignments: receives them, and runs a loop for each task.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     ops::Bound,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -19,8 +19,7 @@ use hoist_proto::{
         assignment_change::{Action, Item},
     },
 };
-use hoist_toolbox::{Collect, task::Tracked};
-use hoist_toolbox::{SortedSet, json};
+use hoist_toolbox::json;
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -58,7 +57,7 @@ pub(crate) struct Inner {
 struct Tasks {
     running: HashMap<TaskId, Running>,
     /// The assigned tasks, sorted by their container's name; the latest is last.
-    by_name: SortedSet<ByName>,
+    by_name: BTreeSet<ByName>,
 }
 
 /// The service, the container's name, the time of creation in nanoseconds, and the task.
@@ -200,13 +199,13 @@ impl Worker {
         drop(order);
         // Runs alongside the removals below, because an old network of the same name may have to be removed first.
         let joining = machine.clone();
-        self.inner.loops.start(async move { joining.join_mesh().await });
+        self.inner.loops.spawn(async move { joining.join_mesh().await });
         self.note_change();
         if gone.networks.is_empty() && gone.volumes.is_empty() {
             return;
         }
         let machine = machine.clone();
-        self.inner.loops.start(async move { machine.drop_resources(gone.networks, gone.volumes).await });
+        self.inner.loops.spawn(async move { machine.drop_resources(gone.networks, gone.volumes).await });
     }
 
     fn take(
@@ -307,13 +306,13 @@ impl Worker {
 
     fn forget_unseen(&self, tasks: &mut Tasks, known: &mut Known, seen: &Seen, gone: &mut Gone) {
         let unseen = known.assigned.tasks.keys().filter(|id| !seen.tasks.contains(*id));
-        for id in unseen.cloned().collect_vec() {
+        for id in unseen.cloned().collect::<Vec<TaskId>>() {
             self.forget(tasks, known, &id);
         }
         let assigned = &mut known.assigned;
-        let unseen = assigned.networks.keys().filter(|id| !seen.networks.contains(*id)).cloned().collect_vec();
+        let unseen: Vec<_> = assigned.networks.keys().filter(|id| !seen.networks.contains(*id)).cloned().collect();
         gone.networks.extend(unseen.iter().filter_map(|id| assigned.networks.remove(id)));
-        let unseen = assigned.volumes.keys().filter(|id| !seen.volumes.contains(*id)).cloned().collect_vec();
+        let unseen: Vec<_> = assigned.volumes.keys().filter(|id| !seen.volumes.contains(*id)).cloned().collect();
         let removed = unseen.iter().filter_map(|id| assigned.volumes.remove(id));
         gone.volumes.extend(removed.filter(|volume| volume.removing));
     }
@@ -324,7 +323,7 @@ impl Worker {
         let left_alone = Arc::new(AtomicBool::new(false));
         let driver = task::Driver::new(self.clone(), receiver, left_alone.clone());
         let token = forget.clone();
-        self.inner.loops.start(async move {
+        self.inner.loops.spawn(async move {
             // `forget` does not interrupt a step: half a container is worse than one too many.
             driver.run(token).await;
         });

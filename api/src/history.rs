@@ -12,7 +12,6 @@ use axum::{
     response::Response,
 };
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::Collect;
 
 use crate::{State, peer::Peer};
 
@@ -97,7 +96,7 @@ impl History {
 
     /// Returns the changes, the newest last.
     pub fn changes(&self) -> Vec<Arc<Change>> {
-        self.all().iter().cloned().collect_vec()
+        self.all().iter().cloned().collect()
     }
 
     pub fn add(&self, time: Timestamp, peer: Peer, what: What) {

@@ -23,7 +23,6 @@ pub mod history;
 mod hoist;
 mod json;
 mod link_names;
-pub mod methods;
 pub mod metrics;
 pub mod pages;
 pub mod params;

@@ -1,13 +1,12 @@
 //! Container names that come from links, such as `web/db`, in paths: `/containers/web/db/json` refers to one container.
 
 use axum::http::{Method, Request, Uri};
-use hoist_toolbox::Collect;
 
 use super::routes;
 
 /// Escapes the slash in such a name, so that it is a single part of the path.
 pub fn escape<B>(request: &mut Request<B>) {
-    let parts: Vec<&str> = request.uri().path().split('/').collect_vec();
+    let parts: Vec<&str> = request.uri().path().split('/').collect();
     let path = match parts.as_slice() {
         // In a DELETE request, this path refers to a checkpoint, which may have any name.
         ["", "containers", holder, alias, verb]

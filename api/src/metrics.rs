@@ -6,7 +6,6 @@ mod swarm;
 use std::fmt::{Display, Write};
 
 use hoist_engine::{Action, Histogram, ListOptions, Status};
-use hoist_toolbox::Collect;
 
 use super::{State, error::ApiError};
 
@@ -105,7 +104,7 @@ fn process(page: &mut Page) {
     let stat = read("/proc/self/stat");
     let fields: Vec<u64> = stat
         .rsplit_once(')')
-        .map(|(_, rest)| rest.split_whitespace().map(|field| field.parse().unwrap_or(0)).collect_vec())
+        .map(|(_, rest)| rest.split_whitespace().map(|field| field.parse().unwrap_or(0)).collect())
         .unwrap_or_default();
     let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0);
     let status = read("/proc/self/status");
@@ -154,8 +153,7 @@ impl Page {
 
     fn labelled(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         let quoted = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-        let labels: Vec<String> =
-            labels.iter().map(|(key, value)| format!("{key}=\"{}\"", quoted(value))).collect_vec();
+        let labels: Vec<String> = labels.iter().map(|(key, value)| format!("{key}=\"{}\"", quoted(value))).collect();
         let _ = match labels.is_empty() {
             true => writeln!(self.0, "{name} {value}"),
             false => writeln!(self.0, "{name}{{{}}} {value}", labels.join(",")),

@@ -1,5 +1,4 @@
-//! The HTTP server for ports beside the API's: the dashboard and the metrics. Its code is generic over the connection,
-//! so they share one type of connection.
+//! The HTTP server for ports beside the API's, with or without TLS: the dashboard and the metrics.
 
 use std::io;
 

@@ -1,11 +1,13 @@
 //! Parses the query parameters of a request as Docker does.
 
+use std::collections::BTreeMap;
+
 use axum::{
     extract::{FromRequestParts, Query},
     http::request::Parts,
 };
 use hoist_proto::{clock::Timestamp, unit};
-use hoist_toolbox::{Collect, SortedMap, json};
+use hoist_toolbox::json;
 
 use super::error::ApiError;
 
@@ -107,7 +109,7 @@ pub fn moment(text: &str, name: &str, now: Timestamp) -> Result<Timestamp, ApiEr
 /// The `filters` of a request, such as `{"label": ["a=b"], "status": ["running"]}`. An object must match one value of
 /// each key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Filters(SortedMap<String, Vec<String>>);
+pub struct Filters(BTreeMap<String, Vec<String>>);
 
 impl Filters {
     /// Parses both formats: lists, and the older `{"label": {"a=b": true}}`.
@@ -115,7 +117,7 @@ impl Filters {
         use serde_json::Value;
         let fail = || ApiError::bad_request(format!("invalid filter: {text:?} is not a map of lists of strings"));
         let Ok(Value::Object(map)) = json::from_str(text) else { return Err(fail()) };
-        let mut filters = SortedMap::new();
+        let mut filters = BTreeMap::new();
         for (key, value) in map {
             let values = match value {
                 Value::Array(items) => items
@@ -124,9 +126,9 @@ impl Filters {
                         Value::String(text) => Ok(text),
                         _ => Err(fail()),
                     })
-                    .try_collect_vec()?,
+                    .collect::<Result<_, _>>()?,
                 Value::Object(items) => {
-                    items.into_iter().filter(|(_, on)| on.as_bool() == Some(true)).map(|(text, _)| text).collect_vec()
+                    items.into_iter().filter(|(_, on)| on.as_bool() == Some(true)).map(|(text, _)| text).collect()
                 }
                 Value::Null => Vec::new(),
                 _ => return Err(fail()),
@@ -175,7 +177,7 @@ impl Filters {
     }
 
     /// Returns whether the labels match all `label` filters and no `label!` filter.
-    pub fn labels(&self, labels: &SortedMap<String, String>) -> bool {
+    pub fn labels(&self, labels: &BTreeMap<String, String>) -> bool {
         let holds = |filter: &String| match filter.split_once('=') {
             Some((key, value)) => labels.get(key).is_some_and(|have| have == value),
             None => labels.contains_key(filter.as_str()),
@@ -233,7 +235,7 @@ mod tests {
         let new = Filters::parse(r#"{"label":["a=b","c"],"status":["running"]}"#).unwrap();
         let old = Filters::parse(r#"{"label":{"a=b":true,"c":true},"status":{"running":true}}"#).unwrap();
         assert_eq!(new, old);
-        let labels = SortedMap::from([("a".to_owned(), "b".to_owned()), ("c".to_owned(), String::new())]);
+        let labels = BTreeMap::from([("a".to_owned(), "b".to_owned()), ("c".to_owned(), String::new())]);
         assert!(new.labels(&labels));
         assert!(!Filters::parse(r#"{"label!":["c"]}"#).unwrap().labels(&labels));
         assert!(new.clone().only(&["label"]).unwrap_err().message.contains("'status'"));

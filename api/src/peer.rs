@@ -7,7 +7,6 @@ use axum::{
     http::{Extensions, HeaderMap, HeaderValue, Request, Uri, request::Parts},
 };
 use hoist_proto::spec::{Caller, RunAs};
-use hoist_toolbox::Collect;
 use nix::unistd::{Gid, Uid, User, getgrouplist};
 use tokio::net::UnixStream;
 
@@ -75,7 +74,7 @@ impl Peer {
         let run_as = extensions.get::<ForUnprivileged>().map(|_| {
             let mut groups = text(GROUPS).unwrap_or_default().split(',').filter_map(|group| group.parse().ok());
             let gid = groups.next().unwrap_or(NOBODY);
-            Arc::new(RunAs { uid: uid.unwrap_or(NOBODY), gid, groups: groups.collect_vec(), ..RunAs::default() })
+            Arc::new(RunAs { uid: uid.unwrap_or(NOBODY), gid, groups: groups.collect(), ..RunAs::default() })
         });
         Self { uid, run_as, ..peer }
     }
@@ -99,7 +98,7 @@ impl Peer {
         };
         let groups = self.run_as.as_ref().map(|run_as| {
             let all = std::iter::once(&run_as.gid).chain(&run_as.groups);
-            all.map(ToString::to_string).collect_vec().join(",")
+            all.map(ToString::to_string).collect::<Vec<_>>().join(",")
         });
         match groups.and_then(|groups| HeaderValue::from_str(&groups).ok()) {
             Some(groups) => headers.insert(GROUPS, groups),
@@ -138,7 +137,7 @@ const NOBODY: u32 = 65_534;
 fn groups(uid: u32, gid: u32) -> Vec<u32> {
     let name = User::from_uid(Uid::from_raw(uid)).ok().flatten().and_then(|user| CString::new(user.name).ok());
     let groups = name.and_then(|name| getgrouplist(&name, Gid::from_raw(gid)).ok()).unwrap_or_default();
-    groups.into_iter().map(Gid::as_raw).filter(|group| *group != gid).collect_vec()
+    groups.into_iter().map(Gid::as_raw).filter(|group| *group != gid).collect()
 }
 
 /// Removes the prefix from the path of a request that another node forwards for an unprivileged caller.

@@ -9,16 +9,16 @@ use axum::{
     extract::{Path, Query, State as With},
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
+    routing::get,
 };
 use hoist_cluster::Found;
 use hoist_image::Images;
-use hoist_toolbox::DeserializeFields;
+use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio_util::io::ReaderStream;
 
 use super::error::ApiError;
 use crate::json::Json;
-use crate::methods::get;
 
 const PART: usize = 256 << 10;
 
@@ -31,7 +31,7 @@ pub fn router(images: Images) -> Router {
         .with_state(images)
 }
 
-#[derive(Debug, DeserializeFields)]
+#[derive(Debug, Deserialize)]
 struct Asked {
     name: String,
 }

@@ -1,8 +1,14 @@
 //! The table of the API's routes: which handler answers a path, and on which node.
 
-use axum::{Router, extract::DefaultBodyLimit, middleware, routing::MethodRouter};
+use std::collections::BTreeMap;
+
+use axum::{
+    Router,
+    extract::DefaultBodyLimit,
+    middleware,
+    routing::{MethodRouter, any, delete, get, head, post, put},
+};
 use hoist_proto::spec::{Config, Secret};
-use hoist_toolbox::SortedMap;
 
 use super::{
     State, buildkit,
@@ -12,7 +18,6 @@ use super::{
     },
     error::ApiError,
     history, hoist,
-    methods::{More, any, delete, get, head, post, put},
     proxy::{
         Named::{ByExec, InBody, InPath},
         Place, people, workers,
@@ -35,7 +40,7 @@ type Methods = fn() -> MethodRouter<State>;
 /// All routes, without version prefixes (see [`version`](super::version)).
 const ROUTES: &[Route] = &[
     // The daemon itself.
-    here("/_ping", || get(ping::ping).or_head(ping::ping)),
+    here("/_ping", || get(ping::ping).head(ping::ping)),
     here("/version", || get(ping::version)),
     here("/info", || get(info::info)),
     here("/events", || get(events::events)),
@@ -53,7 +58,7 @@ const ROUTES: &[Route] = &[
     container("/containers/{id}/changes", || get(changes::changes)),
     container("/containers/{id}/export", || get(changes::export)),
     container("/containers/{id}/start", || post(lifecycle::start)),
-    here("/containers/{id}/checkpoints", || get(checkpoints::list).or_post(checkpoints::create)),
+    here("/containers/{id}/checkpoints", || get(checkpoints::list).post(checkpoints::create)),
     here("/containers/{id}/checkpoints/{checkpoint}", || delete(checkpoints::remove)),
     container("/containers/{id}/stop", || post(lifecycle::stop)),
     container("/containers/{id}/restart", || post(lifecycle::restart)),
@@ -66,7 +71,7 @@ const ROUTES: &[Route] = &[
     container("/containers/{id}/wait", || post(wait::wait)).for_workers(),
     container("/containers/{id}/attach", || post(attach::attach)).for_workers(),
     container("/containers/{id}/attach/ws", || get(websocket::attach)),
-    container("/containers/{id}/archive", || head(copy::stat).or_get(copy::get).or_put(copy::put)),
+    container("/containers/{id}/archive", || head(copy::stat).get(copy::get).put(copy::put)),
     container("/containers/{id}/exec", || post(exec::create)),
     process("/exec/{id}/start", || post(exec::start)),
     process("/exec/{id}/resize", || post(exec::resize)),
@@ -89,13 +94,13 @@ const ROUTES: &[Route] = &[
     network("/networks/", || get(networks::list)),
     network("/networks/create", || post(networks::create)),
     network("/networks/prune", || post(networks::prune)),
-    network("/networks/{id}", || get(networks::inspect).or_delete(networks::remove)),
+    network("/networks/{id}", || get(networks::inspect).delete(networks::remove)),
     network("/networks/{id}/connect", || post(networks::connect)),
     network("/networks/{id}/disconnect", || post(networks::disconnect)),
     here("/volumes", || get(volumes::list)),
     here("/volumes/create", || post(volumes::create)),
     here("/volumes/prune", || post(volumes::prune)),
-    here("/volumes/{name}", || get(volumes::inspect).or_delete(volumes::remove).or_put(volumes::update)),
+    here("/volumes/{name}", || get(volumes::inspect).delete(volumes::remove).put(volumes::update)),
     // Plugins (refused), builds, and membership of a cluster.
     here("/plugins", || get(swarm::no_plugins)),
     here("/plugins/create", || any(swarm::plugins_unsupported)),
@@ -117,11 +122,11 @@ const ROUTES: &[Route] = &[
     leader("/swarm/unlock", || post(swarm::unlock)),
     leader("/hoist/v1/swarm/snapshot", || post(hoist::snapshot::save)),
     leader("/nodes", || get(nodes::list)),
-    leader("/nodes/{id}", || get(nodes::inspect).or_delete(nodes::remove)),
+    leader("/nodes/{id}", || get(nodes::inspect).delete(nodes::remove)),
     leader("/nodes/{id}/update", || post(nodes::update)),
     leader("/services", || get(services::list::list)),
     leader("/services/create", || post(services::change::create)),
-    leader("/services/{id}", || get(services::list::inspect).or_delete(services::change::remove)),
+    leader("/services/{id}", || get(services::list::inspect).delete(services::change::remove)),
     leader("/services/{id}/update", || post(services::change::update)),
     leader("/services/{id}/logs", || get(services::logs::of_service)),
     leader("/tasks", || get(tasks::list)),
@@ -129,11 +134,11 @@ const ROUTES: &[Route] = &[
     leader("/tasks/{id}/logs", || get(services::logs::of_task)),
     leader("/secrets", || get(files::list::<Secret>)),
     leader("/secrets/create", || post(files::create::<Secret>)),
-    leader("/secrets/{id}", || get(files::inspect::<Secret>).or_delete(files::remove::<Secret>)),
+    leader("/secrets/{id}", || get(files::inspect::<Secret>).delete(files::remove::<Secret>)),
     leader("/secrets/{id}/update", || post(files::update::<Secret>)),
     leader("/configs", || get(files::list::<Config>)),
     leader("/configs/create", || post(files::create::<Config>)),
-    leader("/configs/{id}", || get(files::inspect::<Config>).or_delete(files::remove::<Config>)),
+    leader("/configs/{id}", || get(files::inspect::<Config>).delete(files::remove::<Config>)),
     leader("/configs/{id}/update", || post(files::update::<Config>)),
     // Hoist's own API: builds, devices.
     here("/hoist/v1/swarm/restore", || post(hoist::snapshot::restore)),
@@ -143,14 +148,14 @@ const ROUTES: &[Route] = &[
     here("/hoist/v1/build/contexts", || post(hoist::build::begin)),
     here("/hoist/v1/build/contexts/tar", || post(hoist::build::tar)),
     here("/hoist/v1/build/contexts/remote", || post(hoist::build::remote)),
-    here("/hoist/v1/build/contexts/{id}", || put(hoist::build::files).or_delete(hoist::build::forget)),
+    here("/hoist/v1/build/contexts/{id}", || put(hoist::build::files).delete(hoist::build::forget)),
     here("/hoist/v1/build/contexts/{id}/file", || get(hoist::build::file)),
     here("/hoist/v1/build/{id}", || delete(hoist::build::drop_results)),
     here("/hoist/v1/build/{id}/login", || post(hoist::build::login)),
     here("/hoist/v1/build/{id}/outputs/{index}", || get(hoist::build::output)),
     here("/hoist/v1/run", || post(hoist::run::run)),
-    here("/hoist/v1/dashboard", || post(hoist::dashboard::open).or_delete(hoist::dashboard::close)),
-    here("/hoist/v1/dashboard/users", || get(hoist::dashboard::users).or_post(hoist::dashboard::add_user)),
+    here("/hoist/v1/dashboard", || post(hoist::dashboard::open).delete(hoist::dashboard::close)),
+    here("/hoist/v1/dashboard/users", || get(hoist::dashboard::users).post(hoist::dashboard::add_user)),
     here("/hoist/v1/dashboard/users/{name}", || delete(hoist::dashboard::remove_user)),
     here("/hoist/v1/logs", || get(hoist::logs::search)),
     here("/hoist/v1/devices", || get(hoist::devices::list)).for_workers(),
@@ -178,8 +183,8 @@ const ROUTES: &[Route] = &[
     leader("/hoist/v1/projects/{name}/scale", || post(hoist::projects::scale)),
     leader("/hoist/v1/projects/{name}/rm", || post(hoist::projects::rm)),
     // Hoist's own API: jobs and their queue.
-    leader("/hoist/v1/jobs", || get(hoist::jobs::list).or_post(hoist::jobs::submit)).for_workers(),
-    leader("/hoist/v1/jobs/{name}", || get(hoist::jobs::inspect).or_delete(hoist::jobs::remove)).for_workers(),
+    leader("/hoist/v1/jobs", || get(hoist::jobs::list).post(hoist::jobs::submit)).for_workers(),
+    leader("/hoist/v1/jobs/{name}", || get(hoist::jobs::inspect).delete(hoist::jobs::remove)).for_workers(),
     leader("/hoist/v1/jobs/{name}/tasks", || get(hoist::jobs::tasks)).for_workers(),
     leader("/hoist/v1/jobs/{name}/wait", || post(hoist::jobs::wait)).for_workers(),
     leader("/hoist/v1/jobs/{name}/cancel", || post(hoist::jobs::cancel)).for_workers(),
@@ -188,11 +193,11 @@ const ROUTES: &[Route] = &[
     leader("/hoist/v1/jobs/{name}/release", || post(hoist::jobs::release)).for_workers(),
     leader("/hoist/v1/jobs/{name}/requeue", || post(hoist::jobs::requeue)).for_workers(),
     leader("/hoist/v1/jobs/{name}/start", || get(hoist::jobs::start)).for_workers(),
-    leader("/hoist/v1/crons", || get(hoist::jobs::crons).or_post(hoist::jobs::add_cron)).for_workers(),
+    leader("/hoist/v1/crons", || get(hoist::jobs::crons).post(hoist::jobs::add_cron)).for_workers(),
     leader("/hoist/v1/crons/{name}", || delete(hoist::jobs::remove_cron)).for_workers(),
     leader("/hoist/v1/crons/{name}/pause", || post(hoist::jobs::pause_cron)).for_workers(),
     leader("/hoist/v1/crons/{name}/resume", || post(hoist::jobs::resume_cron)).for_workers(),
-    leader("/hoist/v1/queue", || get(hoist::jobs::rules).or_put(hoist::jobs::set_rules)).for_workers(),
+    leader("/hoist/v1/queue", || get(hoist::jobs::rules).put(hoist::jobs::set_rules)).for_workers(),
     leader("/hoist/v1/queue/nodes", || get(hoist::jobs::nodes)).for_workers(),
     leader("/hoist/v1/usage", || get(hoist::jobs::usage)).for_workers(),
 ];
@@ -235,7 +240,7 @@ impl Route {
 
 /// Returns a router with the whole API.
 pub fn router(state: State) -> Router {
-    let mut places = SortedMap::<Place, Router<State>>::new();
+    let mut places = BTreeMap::<Place, Router<State>>::new();
     for route in ROUTES {
         let routes = places.remove(&route.place).unwrap_or_default();
         places.insert(route.place, routes.route(route.path, (route.methods)()));
@@ -270,7 +275,7 @@ async fn not_found() -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use hoist_toolbox::SortedSet;
+    use std::collections::BTreeSet;
 
     use super::*;
 
@@ -288,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_path_is_in_the_table_once() {
-        let mut seen = SortedSet::new();
+        let mut seen = BTreeSet::new();
         let twice: Vec<&str> = ROUTES.iter().map(|route| route.path).filter(|path| !seen.insert(*path)).collect();
         assert!(twice.is_empty(), "{twice:?}: duplicate paths: only the first is ever found");
     }

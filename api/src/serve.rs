@@ -9,7 +9,6 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::FutureExt;
-use hoist_toolbox::task::InSet;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
@@ -112,7 +111,7 @@ pub async fn serve(listener: Listener, router: Router, stop: CancellationToken) 
                     tracing::warn!("refused a connection: unprivileged users already have {MOST_UNPRIVILEGED}, the maximum");
                 }
                 Ok(arrival) => {
-                    connections.start(connection(arrival, router.clone(), stop.clone()));
+                    connections.spawn(connection(arrival, router.clone(), stop.clone()));
                 }
                 Err(err) => {
                     // Probably out of file descriptors: some open connections must end first.

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Order};
 use serde_json::{Map, Value, json};
 
 use crate::args::Inspect;
@@ -44,11 +43,11 @@ impl Files {
         let mut names = match self {
             Files::Directory(root) => {
                 let entries = std::fs::read_dir(root.join(directory)).into_iter().flatten().flatten();
-                entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect_vec()
+                entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
             }
             Files::Image(reader) => reader.names(directory)?,
         };
-        names.order();
+        names.sort();
         Ok(names)
     }
 
@@ -64,7 +63,7 @@ impl Files {
             let text = self.text(directory, &format!("env/{name}"))?.unwrap_or_default();
             Ok((format!("/{directory}/env/{name}"), text))
         };
-        names.map(read).try_collect_vec()
+        names.map(read).collect()
     }
 
     /// Returns the directory with the metadata of an app.

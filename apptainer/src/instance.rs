@@ -13,12 +13,11 @@ use std::time::{Duration, Instant};
 
 use fs_err as fs;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, DeserializeFields, Order};
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::args::Flags;
 use crate::container::{self, Action, Plan, Request, namespace, supervise};
@@ -29,7 +28,7 @@ use crate::{job, say};
 const READY: &[u8] = b"ready";
 
 /// An instance, as stored in the home directory.
-#[derive(Debug, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct Record {
     name: String,
     pid: u32,
@@ -52,7 +51,7 @@ fn directory() -> Result<PathBuf> {
 fn start_of(pid: u32) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The program's name is in brackets and may contain anything.
-    let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect_vec();
+    let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
     (fields.first() != Some(&"Z")).then(|| fields.get(19)?.parse().ok()).flatten()
 }
 
@@ -71,7 +70,7 @@ fn instances(pattern: Option<&str>) -> Result<Vec<Record>> {
             found.push(record);
         }
     }
-    found.order_by(|one, other| one.name.cmp(&other.name));
+    found.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(found)
 }
 
@@ -215,7 +214,7 @@ pub(crate) fn list(pattern: Option<&str>, json: bool, logs: bool) -> Result<u8> 
                 "logErrPath": record.err, "logOutPath": record.out,
             })
         };
-        let entries = found.iter().map(entry).collect_vec();
+        let entries: Vec<_> = found.iter().map(entry).collect();
         say::print(&format!("{}\n", json::to_string_pretty(&serde_json::json!({ "instances": entries }))?))?;
         return Ok(0);
     }

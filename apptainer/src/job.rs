@@ -5,7 +5,6 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
-use hoist_toolbox::Collect;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
@@ -28,7 +27,7 @@ pub(crate) fn find() -> Option<OwnedFd> {
 
 /// Sends the job, if there is one, to an instance's first process, which cannot see processes outside.
 pub(crate) fn send(socket: impl AsFd, job: Option<&OwnedFd>) -> Result<()> {
-    let job = job.iter().map(|job| job.as_fd()).collect_vec();
+    let job: Vec<_> = job.iter().map(|job| job.as_fd()).collect();
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !job.is_empty() {

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use hoist_toolbox::{Collect, unit::format_bytes};
+use hoist_toolbox::unit::format_bytes;
 
 use args::{Action as Words, Cache as CacheCommand, Cli, Command, Flags, Instance, Sif};
 use container::{Action, Plan};
@@ -109,7 +109,7 @@ const REFUSED_COMMANDS: [(&str, &str); 16] = [
 
 /// Runs a command line without the program's name; returns the exit code.
 pub fn main(words: impl Iterator<Item = OsString>) -> u8 {
-    let line: Vec<OsString> = words.collect_vec();
+    let line: Vec<OsString> = words.collect();
     let cli = match Cli::try_parse_from(std::iter::once("apptainer".into()).chain(switches::without_values(&line))) {
         Ok(cli) => cli,
         Err(error) => return usage(&error, &line),
@@ -150,7 +150,7 @@ fn usage(error: &clap::Error, line: &[OsString]) -> u8 {
             // The rest of clap's message is the usage, which --help prints.
             let text = error.render().to_string();
             let first = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
-            first.split_whitespace().collect_vec().join(" ")
+            first.split_whitespace().collect::<Vec<_>>().join(" ")
         }
     };
     say::fatal(&text);
@@ -207,7 +207,7 @@ fn image_and_rest(words: Vec<OsString>) -> Result<(OsString, Vec<OsString>)> {
     if image.as_encoded_bytes().starts_with(b"-") {
         return Err(Failure::new(unknown_flag(&image.to_string_lossy())).code(Failure::USAGE));
     }
-    Ok((image, words.collect_vec()))
+    Ok((image, words.collect()))
 }
 
 fn plan(source: &Source, name: &OsString, flags: &Flags, action: Action, arguments: Vec<OsString>) -> Result<Plan> {
@@ -251,7 +251,7 @@ fn on_instance(command: Instance, line: &[OsString]) -> Result<u8> {
 fn on_cache(command: &CacheCommand) -> Result<u8> {
     let cache = Cache::open()?;
     let (CacheCommand::List { kinds, .. } | CacheCommand::Clean { kinds, .. }) = command;
-    let kinds = kinds.iter().map(|name| kinds_of(name)).try_collect_vec()?;
+    let kinds = kinds.iter().map(|name| kinds_of(name)).collect::<Result<Vec<_>>>()?;
     let mut entries = cache.entries();
     entries.retain(|entry| kinds.is_empty() || kinds.iter().any(|kinds| kinds.contains(&entry.kind)));
     match command {
@@ -282,7 +282,7 @@ fn on_cache(command: &CacheCommand) -> Result<u8> {
             say::print(&text)?;
         }
         CacheCommand::Clean { force, dry_run, days, .. } => {
-            let old: Vec<Entry> = entries.into_iter().filter(|entry| is_older(entry, *days)).collect_vec();
+            let old: Vec<Entry> = entries.into_iter().filter(|entry| is_older(entry, *days)).collect();
             let total = format_bytes(old.iter().map(|entry| entry.size).sum());
             if *dry_run {
                 let names: String = old.iter().map(|entry| format!("{}\n", entry.path.display())).collect();

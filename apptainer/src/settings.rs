@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use hoist_toolbox::{Collect, truth};
+use hoist_toolbox::truth;
 
 use crate::args::{Flags, Registry};
 use crate::say;
@@ -30,8 +30,8 @@ fn is_set(name: &str) -> bool {
 }
 
 fn list(names: &[&str]) -> impl Iterator<Item = String> {
-    let values: Vec<String> = names.iter().filter_map(|name| variable(name)).collect_vec();
-    values.into_iter().flat_map(|value| value.split(',').map(str::to_owned).collect_vec())
+    let values: Vec<String> = names.iter().filter_map(|name| variable(name)).collect();
+    values.into_iter().flat_map(|value| value.split(',').map(str::to_owned).collect::<Vec<_>>())
 }
 
 impl Flags {

@@ -6,8 +6,6 @@ use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Collect;
-
 use crate::squashfs::{self, Reader, SquashError};
 
 /// The interpreter line, with which an image can be executed like a program.
@@ -198,8 +196,7 @@ impl Image {
         }
         let mut table = vec![0; count as usize * DESCRIPTOR];
         file.read_exact_at(&mut table, start).map_err(|_| SifError::Damaged("incomplete descriptors"))?;
-        let objects: Vec<Object> =
-            table.chunks_exact(DESCRIPTOR).filter(|entry| entry[4] != 0).map(object).collect_vec();
+        let objects: Vec<Object> = table.chunks_exact(DESCRIPTOR).filter(|entry| entry[4] != 0).map(object).collect();
         let root = objects.iter().find(|object| object.partition.as_ref().is_some_and(|part| part.role == 2));
         let root = root.ok_or(SifError::NoRoot)?.offset;
         Ok(Image { file, objects, root })

@@ -10,7 +10,7 @@ use clap::{
     CommandFactory, Parser,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use hoist_toolbox::{Collect, suggest, truth};
+use hoist_toolbox::{suggest, truth};
 
 use super::{
     Context, Exit, Outcome,
@@ -41,7 +41,7 @@ pub fn main(args: impl Iterator<Item = OsString>, daemon: Daemon) -> ExitCode {
     // Scripts and programs call Slurm's commands by their names.
     let command = commands::job::slurm::NAMES.iter().find(|name| program == OsStr::new(name)).map(OsString::from);
     // Help texts always use the name `hoist`, even if the program's file has another name.
-    let args: Vec<OsString> = std::iter::once("hoist".into()).chain(command).chain(args).collect_vec();
+    let args: Vec<OsString> = std::iter::once("hoist".into()).chain(command).chain(args).collect();
     match run(args, daemon, printer) {
         Ok(exit) => exit.into(),
         Err(failure) => {
@@ -244,7 +244,7 @@ fn usage(error: &clap::Error, printer: Printer) -> Outcome {
             // Use the first paragraph of clap's message, without its prefix.
             let rendered = error.render().to_string();
             let first = rendered.split("\n\n").next().unwrap_or_default();
-            let words: Vec<&str> = first.split_whitespace().collect_vec();
+            let words: Vec<&str> = first.split_whitespace().collect();
             words.join(" ").trim_start_matches("error: ").to_owned()
         })),
     };
@@ -275,9 +275,9 @@ fn bare(usage: &str) -> &str {
 
 /// Returns the name of the command in a usage line.
 fn command_of(usage: &str) -> String {
-    let words: Vec<&str> = usage.split_whitespace().take_while(|word| !word.starts_with(['[', '<', '-'])).collect_vec();
+    let words: Vec<&str> = usage.split_whitespace().take_while(|word| !word.starts_with(['[', '<', '-'])).collect();
     // The usage for a guessed flag may continue with the names of values, which are in capitals.
-    words.into_iter().filter(|word| word.chars().any(char::is_lowercase)).collect_vec().join(" ")
+    words.into_iter().filter(|word| word.chars().any(char::is_lowercase)).collect::<Vec<_>>().join(" ")
 }
 
 /// Returns the commands that are similar to a mistyped one.
@@ -299,7 +299,7 @@ fn names(command: &clap::Command) -> Vec<String> {
         .get_subcommands()
         .filter(|sub| !sub.is_hide_set())
         .flat_map(|sub| std::iter::once(sub.get_name().to_owned()).chain(sub.get_visible_aliases().map(str::to_owned)))
-        .collect_vec()
+        .collect()
 }
 
 /// Returns the noun before a mistyped verb.

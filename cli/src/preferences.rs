@@ -1,8 +1,8 @@
 //! The settings in Docker's `config.json` that apply to commands: formats, detach keys, headers, proxies and filters.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
+use serde::Deserialize;
 
 use super::{
     args::{
@@ -24,7 +24,7 @@ use super::{
 };
 
 /// The settings for commands. Those for registries are in [`credentials`](super::credentials).
-#[derive(Debug, Clone, Default, PartialEq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Preferences {
     ps_format: String,
@@ -41,13 +41,13 @@ pub struct Preferences {
     config_format: String,
     detach_keys: String,
     #[serde(rename = "HttpHeaders")]
-    http_headers: SortedMap<String, String>,
+    http_headers: BTreeMap<String, String>,
     prune_filters: Vec<String>,
-    proxies: SortedMap<String, Proxies>,
+    proxies: BTreeMap<String, Proxies>,
 }
 
 /// The proxies of one daemon's containers and builds.
-#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Proxies {
     http_proxy: String,
@@ -73,7 +73,7 @@ impl Preferences {
                     "invalid HttpHeaders in config.json: {name:?} or its value is not valid in a header"
                 ))),
             })
-            .try_collect_vec()
+            .collect()
     }
 
     /// Returns the environment variables with proxies for containers and builds: those for this daemon, or the default
@@ -88,8 +88,7 @@ impl Preferences {
             ("ALL_PROXY", &proxies.all_proxy),
         ];
         let set = pairs.into_iter().filter(|(_, value)| !value.is_empty());
-        set.flat_map(|(name, value)| [(name.to_owned(), value.clone()), (name.to_lowercase(), value.clone())])
-            .collect_vec()
+        set.flat_map(|(name, value)| [(name.to_owned(), value.clone()), (name.to_lowercase(), value.clone())]).collect()
     }
 
     /// Applies the settings to a command, unless its flags override them. `host` is the daemon's address.

@@ -2,8 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
-use hoist_toolbox::{Collect, Order};
-
 use super::{MemberError, PORT};
 
 /// Returns the host of `host:port`.
@@ -36,8 +34,8 @@ fn split(text: &str, usual: u16) -> Result<(String, u16), MemberError> {
 fn of_interface(name: &str) -> Option<IpAddr> {
     let all = nix::ifaddrs::getifaddrs().ok()?;
     let mut found: Vec<IpAddr> =
-        all.filter(|one| one.interface_name == name).filter_map(|one| ip(one.address.as_ref()?)).collect_vec();
-    found.order_by_key(|ip| (ip.is_ipv6(), *ip));
+        all.filter(|one| one.interface_name == name).filter_map(|one| ip(one.address.as_ref()?)).collect();
+    found.sort_by_key(|ip| (ip.is_ipv6(), *ip));
     found.first().copied()
 }
 
@@ -111,8 +109,8 @@ fn own(port: u16) -> Result<SocketAddr, MemberError> {
     }
     let all = nix::ifaddrs::getifaddrs().map_err(std::io::Error::from)?;
     let mut found: Vec<IpAddr> =
-        all.filter_map(|one| ip(one.address.as_ref()?)).filter(|ip| !ip.is_loopback()).collect_vec();
-    found.order();
+        all.filter_map(|one| ip(one.address.as_ref()?)).filter(|ip| !ip.is_loopback()).collect();
+    found.sort();
     found.dedup();
     match found.as_slice() {
         [only] => Ok(SocketAddr::new(*only, port)),
@@ -120,7 +118,7 @@ fn own(port: u16) -> Result<SocketAddr, MemberError> {
             "could not find the system's IP address - specify one with --advertise-addr".into(),
         )),
         many => {
-            let list = many.iter().map(ToString::to_string).collect_vec().join(", ");
+            let list = many.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             Err(MemberError::Invalid(format!(
                 "could not choose an IP address to advertise since this system has multiple addresses ({list}) - specify one with --advertise-addr"
             )))

@@ -9,7 +9,6 @@ use hoist_proto::{
     spec::{Availability, ClusterSpec, Role},
     wire::{Admission, JoinRequest, LeaveRequest, membership_client::MembershipClient},
 };
-use hoist_toolbox::Collect;
 use tonic::{Code, Status};
 
 use super::{
@@ -152,7 +151,7 @@ pub(super) async fn join(supervisor: &mut Supervisor, join: Join) -> Result<(), 
     refuse_own_projects(&member)?;
     let token: JoinToken =
         join.token.parse().map_err(|err: hoist_link::LinkError| MemberError::Invalid(err.to_string()))?;
-    let managers: Vec<String> = join.managers.iter().map(|text| address::remote(text)).try_collect_vec()?;
+    let managers: Vec<String> = join.managers.iter().map(|text| address::remote(text)).collect::<Result<_, _>>()?;
     if managers.is_empty() {
         return Err(MemberError::Invalid("at least one address of a manager is needed to join a cluster".into()));
     }
@@ -186,7 +185,7 @@ pub(super) async fn join(supervisor: &mut Supervisor, join: Join) -> Result<(), 
             listen: listen.to_string(),
             advertise: admission.address.clone(),
             data_address: join.data_address,
-            managers: admission.managers.into_iter().map(Into::into).collect_vec(),
+            managers: admission.managers.into_iter().map(Into::into).collect(),
             ..NodeFile::default()
         };
         file.save(&dir)?;
@@ -204,7 +203,7 @@ pub(super) async fn join(supervisor: &mut Supervisor, join: Join) -> Result<(), 
 pub(super) fn refuse_own_projects(member: &Member) -> Result<(), MemberError> {
     let projects: Vec<String> = member
         .control()
-        .map(|control| control.projects().into_iter().map(|project| project.name).collect_vec())
+        .map(|control| control.projects().into_iter().map(|project| project.name).collect())
         .unwrap_or_default();
     if projects.is_empty() {
         return Ok(());

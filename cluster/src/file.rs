@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use hoist_proto::wire::ManagerAddress;
+use hoist_toolbox::Replace;
 use hoist_toolbox::json;
-use hoist_toolbox::{DeserializeFields, Replace};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::MemberError;
 
@@ -13,7 +13,7 @@ const FORMAT: u32 = 1;
 const NAME: &str = "node.json";
 
 /// The addresses of this node, and the managers that it knows.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeFile {
     pub format: u32,
@@ -29,7 +29,7 @@ pub struct NodeFile {
 }
 
 /// A manager.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Known {
     pub node: String,

@@ -16,9 +16,9 @@ use hoist_proto::{
     spec::{Node, NodeState, TaskImage},
     wire::tunnel_client::TunnelClient,
 };
-use hoist_toolbox::task;
-use hoist_toolbox::{Collect, DeserializeFields, json};
+use hoist_toolbox::json;
 use hyper_util::rt::TokioIo;
+use serde::Deserialize;
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 
@@ -62,7 +62,7 @@ impl ImageNodes for Sockets {
         open.retain(|(other, _), _| other != node);
         open.insert(key, path.clone());
         let (link, cancel, node, address) = (self.link.clone(), self.cancel.clone(), node.clone(), address.to_owned());
-        task::spawn(async move {
+        tokio::spawn(async move {
             let channel = link.channel(&address, To::Node(node.clone()));
             loop {
                 let accepted = tokio::select! {
@@ -71,7 +71,7 @@ impl ImageNodes for Sockets {
                 };
                 let Ok((stream, _)) = accepted else { return };
                 let client = TunnelClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE);
-                task::spawn(pass(stream, client, node.clone()));
+                tokio::spawn(pass(stream, client, node.clone()));
             }
         });
         Ok(path)
@@ -88,7 +88,7 @@ async fn pass(stream: UnixStream, mut client: TunnelClient<tonic::transport::Cha
 }
 
 /// The image that a name refers to on a node.
-#[derive(Debug, serde::Serialize, DeserializeFields)]
+#[derive(Debug, serde::Serialize, Deserialize)]
 pub struct Found {
     pub id: String,
 }
@@ -105,7 +105,7 @@ impl Member {
         let now = self.now();
         let (Some(control), Some(own)) = (now.control, now.node) else { return Vec::new() };
         let others = control.nodes().into_iter().filter(|node| node.manager && node.id != own);
-        others.filter(|node| !node.address.is_empty()).map(|node| Node::clone(&node)).collect_vec()
+        others.filter(|node| !node.address.is_empty()).map(|node| Node::clone(&node)).collect()
     }
 
     /// Returns the image that a name refers to. Looks first on the node that forwarded the request, where the user
@@ -146,7 +146,7 @@ impl Member {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| refused(error.to_string()))?;
-        task::spawn(connection);
+        tokio::spawn(connection);
         let name: String = url_encoded(name);
         let request = axum::http::Request::get(format!("/images?name={name}"))
             .header("host", "peer")

@@ -16,7 +16,6 @@ use hoist_proto::{
     wire::{ManagerAddress, SessionMessage},
 };
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Order};
 use tokio::sync::{Notify, watch};
 use tonic::{Code, Status};
 
@@ -57,7 +56,7 @@ impl Remotes {
 
     /// Returns all known managers.
     pub fn managers(&self) -> Vec<ManagerAddress> {
-        self.state().file.managers.iter().cloned().map(Into::into).collect_vec()
+        self.state().file.managers.iter().cloned().map(Into::into).collect()
     }
 
     /// Replaces the known managers, and stores them.
@@ -67,8 +66,8 @@ impl Remotes {
         }
         let file = {
             let mut state = self.state();
-            let mut managers = managers.into_iter().map(Into::into).collect_vec();
-            managers.order_by(|a: &super::file::Known, b| a.node.cmp(&b.node));
+            let mut managers: Vec<_> = managers.into_iter().map(Into::into).collect();
+            managers.sort_by(|a: &super::file::Known, b| a.node.cmp(&b.node));
             if state.file.managers == managers {
                 return;
             }

@@ -7,7 +7,6 @@ use hoist_link::{Credentials, Link, Listener};
 use hoist_manager::{Manager, ManagerConfig, ManagerError, Membership};
 use hoist_proto::{id::NodeId, spec::Role};
 use hoist_raft::Begin;
-use hoist_toolbox::{Collect, task::Tracked};
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{service::Routes, transport::Server};
@@ -145,7 +144,7 @@ impl Running {
         let (cancel, tasks) = (CancellationToken::new(), TaskTracker::new());
         let (channel, connections) = hoist_link::pipe();
         let routes = Routes::new(manager.dispatcher().server());
-        tasks.start(serve::until(Server::builder(), routes, connections, cancel.clone()));
+        tasks.spawn(serve::until(Server::builder(), routes, connections, cancel.clone()));
         let agent = Self::agent(member, &node, Arc::new(One(channel)), Arc::new(NoNodes)).await;
         let now = Now {
             node: Some(node),
@@ -202,7 +201,7 @@ impl Running {
                     Beginning::Log | Beginning::Restored(_) => Begin::Joining(raft_id),
                     Beginning::Forced => Begin::Forced,
                 },
-                managers: file.managers.iter().cloned().map(Into::into).collect_vec(),
+                managers: file.managers.iter().cloned().map(Into::into).collect(),
             };
             let restore = match with {
                 Beginning::Restored(tables) => Some(tables),
@@ -220,18 +219,18 @@ impl Running {
         }
         let routes = manager.as_ref().map_or_else(Routes::default, Manager::routes);
         let routes = routes.add_service(tunnel::Service::new(member.clone(), cancel.clone()).server());
-        tasks.start(serve::port(listener, link.clone(), routes, cancel.clone()));
+        tasks.spawn(serve::port(listener, link.clone(), routes, cancel.clone()));
         if let Some(control) = manager.as_ref().map(|manager| manager.control().clone()) {
             let (member, end) = (member.clone(), cancel.clone());
-            tasks.start(async move { member.inner.lock.follow(control, end).await });
+            tasks.spawn(async move { member.inner.lock.follow(control, end).await });
         }
         let remotes = Arc::new(Remotes::new(link.clone(), dir.clone(), file.clone(), member.clone()));
         let images = Arc::new(Sockets::new(&member.inner.parts.run_root, link.clone(), cancel.clone()));
         let agent = Self::agent(member, &node, remotes.clone(), images.clone()).await;
         let clock = member.inner.parts.clock.clone();
-        tasks.start(renew::run(member.clone(), link.clone(), remotes.clone(), dir, clock, wishes, cancel.clone()));
+        tasks.spawn(renew::run(member.clone(), link.clone(), remotes.clone(), dir, clock, wishes, cancel.clone()));
         if let Some(raft_id) = file.raft_id {
-            tasks.start(renew::enlist(remotes.clone(), raft_id, file.advertise.clone(), cancel.clone()));
+            tasks.spawn(renew::enlist(remotes.clone(), raft_id, file.advertise.clone(), cancel.clone()));
         }
         let now = Now {
             node: Some(node),

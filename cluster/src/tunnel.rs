@@ -13,7 +13,6 @@ use hoist_proto::{
         tunnel_server::{self, TunnelServer},
     },
 };
-use hoist_toolbox::task;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -117,10 +116,10 @@ impl Service {
         let api = self.member.inner.api.get();
         let api = api.ok_or_else(|| Status::unavailable("the node's daemon is starting"))?;
         let (ours, theirs) = tokio::io::duplex(PIPE);
-        task::spawn(api.serve(access, theirs, self.cancel.clone()));
+        tokio::spawn(api.serve(access, theirs, self.cancel.clone()));
         let (reader, writer) = tokio::io::split(ours);
         let cancel = self.cancel.clone();
-        task::spawn(async move {
+        tokio::spawn(async move {
             tokio::select! {
                 () = cancel.cancelled() => {}
                 () = pour(incoming, writer) => {}
@@ -156,7 +155,7 @@ fn drain(mut from: impl tokio::io::AsyncRead + Unpin + Send + 'static) -> impl S
 /// Returns a reader's data as the messages of a call that has not started yet.
 pub fn outgoing(reader: impl tokio::io::AsyncRead + Unpin + Send + 'static) -> ReceiverStream<TunnelBytes> {
     let (sender, receiver) = mpsc::channel(4);
-    task::spawn(async move {
+    tokio::spawn(async move {
         let mut parts = std::pin::pin!(drain(reader));
         while let Some(part) = parts.next().await {
             if sender.send(part).await.is_err() {
@@ -179,7 +178,7 @@ async fn connect(
     let (reader, writer) = tokio::io::split(theirs);
     let client = TunnelClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
     let incoming = open(client, outgoing(reader)).await?;
-    task::spawn(pour(incoming.into_inner(), writer));
+    tokio::spawn(pour(incoming.into_inner(), writer));
     Ok(ours)
 }
 

@@ -21,5 +21,3 @@ pub use load::words;
 pub use load::{
     ConfigFile, Disk, Faults, Files, LoadOptions, Loaded, LoadedModel, NoFiles, load, load_model, load_str, load_with,
 };
-
-hoist_toolbox::shared_json!(model::Project);

@@ -10,11 +10,11 @@ use axum::{
 use bytes::Bytes;
 use hoist_api::{State, error::ApiError, peer::Peer};
 use hoist_cluster::Access;
-use hoist_docker::Answer;
+use hoist_docker::parse_response;
 use hoist_toolbox::json;
-use hoist_toolbox::task::Tracked;
 use hoist_toolbox::{UNRESERVED, percent};
 use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::ServiceExt;
 
@@ -46,9 +46,9 @@ impl Api {
     ///
     /// # Errors
     /// Those of the handler.
-    pub async fn get<T: Answer>(&self, peer: Peer, path: &str) -> Result<T, ApiError> {
+    pub async fn get<T: DeserializeOwned>(&self, peer: Peer, path: &str) -> Result<T, ApiError> {
         let answer = self.send(peer, Method::GET, path, None).await?;
-        Ok(T::read(&read(answer).await?)?)
+        Ok(parse_response(&read(answer).await?)?)
     }
 
     /// Sends a request and returns the body of the answer.
@@ -95,9 +95,9 @@ impl Api {
             |error: hyper::Error| ApiError::unavailable(format!("the connection to the terminal broke: {error}"));
         let (ours, theirs) = tokio::io::duplex(BUFFER);
         let server = hoist_api::node_api(self.router.clone()).serve(Access::All, theirs, self.state.stop.clone());
-        self.state.tasks.start(server);
+        self.state.tasks.spawn(server);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(ours)).await.map_err(lost)?;
-        self.state.tasks.start(async move {
+        self.state.tasks.spawn(async move {
             // Whoever uses the connection notices its end.
             let _ = connection.with_upgrades().await;
         });

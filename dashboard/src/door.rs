@@ -5,7 +5,6 @@ use std::{path::Path, sync::Arc, time::Duration};
 use hoist_api::pages::Arrivals;
 use hoist_api::{error::ApiError, peer::Peer};
 use hoist_link::Connection;
-use hoist_toolbox::task::Tracked;
 use rustls::ServerConfig;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use tokio::{
@@ -90,7 +89,7 @@ pub fn with_tls(app: &App, listener: TcpListener, acceptor: TlsAcceptor) -> Arri
             // Small answers must not wait for each other. If this fails, they do.
             let _ = stream.set_nodelay(true);
             let (acceptor, sender) = (acceptor.clone(), sender.clone());
-            tasks.start(async move {
+            tasks.spawn(async move {
                 if let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
                     let _ = sender.send(Connection::anonymous(stream)).await;
                 }
@@ -98,6 +97,6 @@ pub fn with_tls(app: &App, listener: TcpListener, acceptor: TlsAcceptor) -> Arri
             });
         }
     };
-    app.state.tasks.start(app.closed.clone().run_until_cancelled_owned(accepting));
+    app.state.tasks.spawn(app.closed.clone().run_until_cancelled_owned(accepting));
     Arrivals(Box::pin(futures_util::stream::poll_fn(move |context| arrived.poll_recv(context))))
 }

@@ -7,7 +7,7 @@ use axum::{
     response::{Html, IntoResponse, Redirect, Response},
 };
 use hoist_api::error::ApiError;
-use hoist_toolbox::{Collect, UNRESERVED, percent};
+use hoist_toolbox::{UNRESERVED, percent};
 
 use crate::{
     app::App,
@@ -110,7 +110,7 @@ impl App {
     /// Puts a page into its frame.
     pub fn page(&self, session: &Session, page: &Page) -> Shown {
         let entry = |&(path, name): &(&'static str, &'static str)| Entry { path, name, is_here: path == page.menu };
-        let menu = MENU.iter().map(|group| group.iter().map(entry).collect_vec()).collect_vec();
+        let menu = MENU.iter().map(|group| group.iter().map(entry).collect()).collect();
         let facts = self.state.facts();
         let frame =
             Frame { page, host: &facts.host_name, menu, notices: session.notices(), may_act: session.may_act() };

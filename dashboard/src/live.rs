@@ -14,7 +14,6 @@ use axum::{
 };
 use futures_util::{FutureExt, Stream, StreamExt};
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::Collect;
 use serde_json::{Value, json};
 
 use crate::{
@@ -110,7 +109,6 @@ async fn follow(app: &App, session: &Session, container: &str, after: Timestamp)
 }
 
 fn shown(line: &Line, now: Timestamp) -> Value {
-    let pieces: Vec<[&str; 2]> =
-        line.pieces.iter().map(|piece| [piece.text.as_str(), piece.class.as_str()]).collect_vec();
+    let pieces: Vec<[&str; 2]> = line.pieces.iter().map(|piece| [piece.text.as_str(), piece.class.as_str()]).collect();
     json!([clock(line.time, now), line.is_error, pieces])
 }

@@ -1,7 +1,11 @@
 //! The table of the dashboard's pages. Nothing that a `GET` answers changes anything.
 
-use axum::{Router, extract::DefaultBodyLimit, middleware};
-use hoist_api::methods::{More, get, post};
+use axum::{
+    Router,
+    extract::DefaultBodyLimit,
+    middleware,
+    routing::{get, post},
+};
 
 use crate::{door::Door, frame::file, guard::guard, live, pages::*, terminal as terminals};
 
@@ -12,7 +16,7 @@ pub fn routes(door: Door) -> Router {
     let app = door.app.clone();
     Router::new()
         .route("/", get(overview::show))
-        .route("/enter", get(enter::by_link).or_post(enter::by_password))
+        .route("/enter", get(enter::by_link).post(enter::by_password))
         .route("/leave", post(enter::leave))
         .route("/find", get(find::find))
         .route("/containers", get(containers::show))

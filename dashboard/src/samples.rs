@@ -4,13 +4,13 @@
 //! more than a small share of the time.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use hoist_engine::{ListOptions, Stats};
-use hoist_toolbox::{Collect, SortedMap, blocking};
+use hoist_toolbox::blocking;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{app::App, chart::Spans};
@@ -103,7 +103,7 @@ struct Counters {
 struct Data {
     containers: HashMap<String, (Option<Counters>, Track<Use>)>,
     machine: (Option<Counters>, Track<Use>),
-    gpus: SortedMap<String, GpuTrack>,
+    gpus: BTreeMap<String, GpuTrack>,
 }
 
 /// All measurements.
@@ -188,7 +188,7 @@ impl Samples {
     }
 
     /// Reads the last hour and day of this machine's GPUs.
-    pub fn gpus<R>(&self, read: impl FnOnce(&SortedMap<String, GpuTrack>) -> R) -> R {
+    pub fn gpus<R>(&self, read: impl FnOnce(&BTreeMap<String, GpuTrack>) -> R) -> R {
         read(&lock(&self.data).gpus)
     }
 }
@@ -288,7 +288,7 @@ fn machine() -> Option<(Counters, u64)> {
 /// Returns the time that all processors were busy, in nanoseconds.
 fn busy(stat: &str) -> Option<u64> {
     let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
-    let ticks: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect_vec();
+    let ticks: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     // user, nice, system, idle, iowait, irq, softirq; the kernel counts in hundredths of a second.
     let idle = ticks.get(3)? + ticks.get(4)?;
     Some((ticks.iter().take(7).sum::<u64>() - idle) * 10_000_000)
@@ -312,7 +312,7 @@ fn traffic(dev: &str, counts: impl Fn(&str) -> bool) -> u64 {
     let interfaces = dev.lines().filter_map(|line| line.split_once(':'));
     let counted = interfaces.filter(|(name, _)| counts(name.trim()));
     let bytes = counted.map(|(_, numbers)| {
-        let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|word| word.parse().ok()).collect_vec();
+        let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|word| word.parse().ok()).collect();
         numbers.first().unwrap_or(&0) + numbers.get(8).unwrap_or(&0)
     });
     bytes.sum()

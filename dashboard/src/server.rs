@@ -10,7 +10,6 @@ use hoist_api::{
     error::ApiError,
     peer::Peer,
 };
-use hoist_toolbox::task::{InSet, Tracked};
 use tokio::{net::TcpListener, sync::Mutex, task::JoinSet};
 
 use crate::{
@@ -77,7 +76,7 @@ impl Server {
             closed: self.state.stop.child_token(),
         });
         let background = app.clone();
-        self.state.tasks.start(app.closed.clone().run_until_cancelled_owned(async move {
+        self.state.tasks.spawn(app.closed.clone().run_until_cancelled_owned(async move {
             tokio::join!(samples::measure(&background), changes::watch(&background));
         }));
         let mut running = Running { port, public: None, serving: JoinSet::new(), app: app.clone() };
@@ -102,7 +101,7 @@ impl Running {
     fn serve(&mut self, arrivals: Arrivals, door: Door) {
         let closed = door.app.closed.clone();
         let pages = routes(door);
-        self.serving.start(async move {
+        self.serving.spawn(async move {
             if let Err(error) = arrivals.serve(pages, closed).await {
                 tracing::warn!("the dashboard: {error}");
             }

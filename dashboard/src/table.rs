@@ -3,7 +3,6 @@
 use std::cmp::Ordering;
 
 use askama::Template;
-use hoist_toolbox::{Collect, Order};
 
 use crate::{frame::render, text::count, wish::Wish};
 
@@ -153,7 +152,7 @@ pub struct Table {
 
 /// Divides sentences at their quotation marks; every second part is a command.
 pub fn with_commands(text: &str) -> Vec<(bool, &str)> {
-    text.split('"').enumerate().map(|(place, part)| (place % 2 == 1, part)).collect_vec()
+    text.split('"').enumerate().map(|(place, part)| (place % 2 == 1, part)).collect()
 }
 
 struct Heading {
@@ -245,7 +244,7 @@ impl Table {
             let has_text = |cell: &Cell| !cell.text.is_empty() || !cell.below.is_empty();
             self.rows.iter().any(|row| row.cells.get(place).is_some_and(has_text))
         };
-        (0..self.columns.len()).map(is_filled).collect_vec()
+        (0..self.columns.len()).map(is_filled).collect()
     }
 
     fn render(&self, wish: &Wish, filled: &[bool], rows: &[Row], around: Around) -> String {
@@ -265,7 +264,7 @@ impl Table {
         render(&Shown {
             id: format!("table-{}", self.noun.replace(' ', "-")),
             wish,
-            headings: self.columns.iter().enumerate().filter(|(place, _)| filled[*place]).map(heading).collect_vec(),
+            headings: self.columns.iter().enumerate().filter(|(place, _)| filled[*place]).map(heading).collect(),
             rows,
             has_buttons: rows.iter().any(|row| !row.buttons.is_empty()),
             noun: self.noun,
@@ -284,7 +283,7 @@ impl Table {
         }
         let (sort, down) = order(wish);
         let Some(place) = self.columns.iter().position(|column| column.title == sort) else { return };
-        self.rows.order_by(|a, b| {
+        self.rows.sort_by(|a, b| {
             let order = match (a.cells.get(place), b.cells.get(place)) {
                 (Some(a), Some(b)) => a.compare(b),
                 _ => Ordering::Equal,

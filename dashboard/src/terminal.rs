@@ -16,8 +16,8 @@ use std::{
 use axum::http::Method;
 use hoist_api::error::ApiError;
 use hoist_toolbox::json;
-use hoist_toolbox::task::Tracked;
-use hoist_toolbox::{DeserializeFields, hex, random};
+use hoist_toolbox::{hex, random};
+use serde::Deserialize;
 use serde_json::json;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -106,7 +106,7 @@ impl Terminals {
             "AttachStdin": true, "AttachStdout": true, "AttachStderr": true, "Tty": true,
             "Cmd": ["/bin/sh", "-c", SHELL], "Env": ["TERM=xterm-256color"], "ConsoleSize": [ROWS, COLUMNS],
         });
-        #[derive(DeserializeFields)]
+        #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
         struct Created {
             id: String,
@@ -132,7 +132,7 @@ impl Terminals {
         lock(&self.0).insert(terminal.id.clone(), terminal.clone());
         let running = terminal.clone();
         let closed = app.closed.clone();
-        app.state.tasks.start(async move {
+        app.state.tasks.spawn(async move {
             tokio::select! {
                 () = running.carry(stream, typed) => {}
                 () = running.until_forgotten() => {}

@@ -1,6 +1,7 @@
 //! People who sign in with a password, because they use the dashboard from other machines.
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -11,8 +12,8 @@ use argon2::{
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
 use hoist_api::{dto::dashboard, error::ApiError};
-use hoist_toolbox::{Collect, DeserializeFields, Replace, blocking};
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::json;
+use hoist_toolbox::{Replace, blocking};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
@@ -36,17 +37,17 @@ pub enum Role {
     Act,
 }
 
-#[derive(Debug, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct User {
     role: Role,
     /// As argon2 writes it, with its parameters.
     hash: String,
 }
 
-#[derive(Debug, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct File {
     version: u32,
-    users: SortedMap<String, User>,
+    users: BTreeMap<String, User>,
 }
 
 fn hash_of(password: &str) -> argon2::password_hash::Result<PasswordHash> {
@@ -81,7 +82,7 @@ impl Users {
             role: role(user.role).to_owned(),
             password: String::new(),
         };
-        self.file().users.iter().map(shown).collect_vec()
+        self.file().users.iter().map(shown).collect()
     }
 
     /// Adds a person, or changes the role and password of one.
@@ -123,7 +124,7 @@ impl Users {
         self.change(|users| drop(users.remove(name)))
     }
 
-    fn change(&self, change: impl FnOnce(&mut SortedMap<String, User>)) -> Result<(), ApiError> {
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<String, User>)) -> Result<(), ApiError> {
         let mut file = self.file();
         let mut users = file.users.clone();
         change(&mut users);

@@ -6,7 +6,6 @@ use axum::{
     extract::{FromRequestParts, Query},
     http::{Uri, request::Parts},
 };
-use hoist_toolbox::Collect;
 
 use crate::api::part;
 
@@ -54,7 +53,7 @@ impl Wish {
         let kept = self.pairs.iter().filter(|(key, old)| key != name && !old.is_empty() && key != "page");
         let changed = (name.to_owned(), value.to_owned());
         let pairs = kept.chain(std::iter::once(&changed).filter(|(_, value)| !value.is_empty()));
-        let query: Vec<String> = pairs.map(|(key, value)| format!("{}={}", part(key), part(value))).collect_vec();
+        let query: Vec<String> = pairs.map(|(key, value)| format!("{}={}", part(key), part(value))).collect();
         if query.is_empty() { self.path.clone() } else { format!("{}?{}", self.path, query.join("&")) }
     }
 }

@@ -1,13 +1,13 @@
 //! Changes that may take longer than a request: stopping a container, bringing up a project.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use hoist_api::error::ApiError;
 use hoist_proto::spec::ProjectEvent;
-use hoist_toolbox::{Collect, SortedMap, task::Tracked};
 
 use crate::{app::App, session::Session, text::plain};
 
@@ -25,7 +25,7 @@ pub struct Words {
 
 /// The last change of each project.
 #[derive(Default)]
-pub struct Works(Mutex<SortedMap<String, Work>>);
+pub struct Works(Mutex<BTreeMap<String, Work>>);
 
 /// A change of a project, and how far it is.
 #[derive(Debug, Clone, Default)]
@@ -45,7 +45,7 @@ pub struct Origin {
 }
 
 impl Works {
-    fn all(&self) -> MutexGuard<'_, SortedMap<String, Work>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<String, Work>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -83,7 +83,7 @@ impl Works {
 
     /// Returns the projects that were changed here.
     pub fn projects(&self) -> Vec<String> {
-        self.all().keys().cloned().collect_vec()
+        self.all().keys().cloned().collect()
     }
 }
 
@@ -117,7 +117,7 @@ impl App {
     ) {
         let (app, owner) = (self.clone(), session.clone());
         let Words { doing, done, to_do } = words;
-        let mut changing = self.state.tasks.start(async move {
+        let mut changing = self.state.tasks.spawn(async move {
             match work.await {
                 Ok(()) => owner.tell(done, false),
                 Err(error) => owner.tell(format!("cannot {to_do}: {error}"), true),

@@ -1,7 +1,6 @@
 //! Reads a container's place in a Compose project from its labels.
 
 use hoist_proto::{clock::Timestamp, label};
-use hoist_toolbox::Collect;
 
 use crate::dto::{container::Summary, system::Event};
 
@@ -53,7 +52,7 @@ impl Event {
     pub fn container(&self) -> Summary {
         Summary {
             id: self.actor.id.clone(),
-            names: self.actor.attributes.get("name").cloned().into_iter().collect_vec(),
+            names: self.actor.attributes.get("name").cloned().into_iter().collect(),
             image: self.actor.attributes.get("image").cloned().unwrap_or_default(),
             labels: self.actor.attributes.clone(),
             ..Summary::default()

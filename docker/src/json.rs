@@ -74,7 +74,7 @@ fn drop_nulls(value: &mut Value) {
 
 #[cfg(test)]
 mod tests {
-    use hoist_toolbox::SortedMap;
+    use std::collections::BTreeMap;
 
     use super::*;
 
@@ -82,7 +82,7 @@ mod tests {
     #[serde(default)]
     struct Sample {
         list: Vec<u32>,
-        map: SortedMap<String, Vec<u32>>,
+        map: BTreeMap<String, Vec<u32>>,
     }
 
     #[test]

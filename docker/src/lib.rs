@@ -1,6 +1,6 @@
 //! hoist-docker: the types of the Docker Engine API, shared by the daemon and the command line.
 //!
-//! - [`dto`]: the JSON types, with one file per resource. [`json`] parses requests like Go, and [`Answer`] responses.
+//! - [`dto`]: the JSON types, with one file per resource. [`json`] parses requests like Go, and [`parse_response`] responses.
 //! - [`translate`]: converts a request for a container to Hoist's own definition, with pure functions.
 //! - [`frames`]: the format of output on an upgraded connection.
 //!
@@ -8,18 +8,18 @@
 
 #![forbid(unsafe_code)]
 
-mod answer;
 mod compose;
 pub mod dto;
 pub mod frames;
 pub mod json;
 mod refusal;
+mod response;
 pub mod time;
 pub mod translate;
 mod version;
 
-pub use answer::Answer;
 pub use refusal::Refusal;
+pub use response::parse_response;
 pub use version::ApiVersion;
 
 /// Marks a response of a manager that cannot reach a leader, so that the data may be outdated.
@@ -30,5 +30,3 @@ pub const OF_JOB: &str = "hoist-of-job";
 
 /// Marks a response with a container's log whose oldest lines were deleted by rotation.
 pub const LOG_CUT: &str = "hoist-log-cut";
-
-hoist_toolbox::shared_json!(dto::config::Config, dto::service::ServiceSpec);

@@ -1,13 +1,12 @@
 //! Builds with a worker that runs nothing and only creates directories, so that builds of any length are quick.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hoist_build::*;
-use hoist_toolbox::SortedMap;
 use tokio_util::sync::CancellationToken;
 
 /// Smaller than the stacks of the daemon's threads.
@@ -149,7 +148,7 @@ impl Worker for Directories {
     }
 
     async fn describe(&self, name: &str) -> Result<LayerDigest, BuildError> {
-        Ok(LayerDigest { diff_id: Digest::of(name.as_bytes()), archive: 1, files: 1, blobs: SortedMap::new() })
+        Ok(LayerDigest { diff_id: Digest::of(name.as_bytes()), archive: 1, files: 1, blobs: BTreeMap::new() })
     }
 
     /// Returns the topmost layer instead of mounting all of them.

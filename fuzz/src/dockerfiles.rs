@@ -1,11 +1,12 @@
 //! Dockerfiles and the files beside them.
 
+use std::collections::BTreeMap;
+
 use hoist_build::dockerfile::check::{CheckContext, check};
 use hoist_build::dockerfile::describe::{Question, describe};
 use hoist_build::dockerfile::{
     Dockerfile, GlobalScope, IgnoreFile, Instruction, Kind, Plan, Platform, Pos, StageScope, parse, parse_trigger,
 };
-use hoist_toolbox::SortedMap;
 
 /// A Dockerfile, and the same bytes as a `.dockerignore`. Every place that is told lies in the file; what is read is
 /// planned, checked and described, and a trigger reads as the same where it is kept.
@@ -29,7 +30,7 @@ pub fn dockerfile(data: &[u8]) {
             same_again(trigger);
         }
     }
-    let args = SortedMap::from([("A".to_owned(), "given".to_owned())]);
+    let args = BTreeMap::from([("A".to_owned(), "given".to_owned())]);
     let platform = Platform::host();
     let Ok(global) = GlobalScope::new(&file, &args, &platform, &platform) else { return };
     let _ = global.unused(&file);

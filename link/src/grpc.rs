@@ -1,12 +1,8 @@
 //! gRPC servers and channels over any kind of connection.
-//!
-//! tonic's code is generic over the connection and takes seconds to compile, so every server and channel of the
-//! program is started here, with one type of connection.
 
 use std::{io, sync::Arc};
 
-use futures_util::stream::BoxStream;
-use hoist_toolbox::task::Boxed;
+use futures_util::{future::BoxFuture, stream::BoxStream};
 use hyper_util::rt::TokioIo;
 use tonic::{
     codegen::http::Uri,
@@ -21,10 +17,15 @@ use crate::Connection;
 pub type Incoming = BoxStream<'static, io::Result<Connection>>;
 
 /// Opens a channel's connection, at first and after it broke.
-pub type Connect = Arc<dyn Fn() -> Boxed<io::Result<Connection>> + Send + Sync>;
+pub type Connect = Arc<dyn Fn() -> BoxFuture<'static, io::Result<Connection>> + Send + Sync>;
 
 /// Serves until `end` is ready and the calls in progress have ended.
-pub fn serve(mut server: Server, routes: Routes, incoming: Incoming, end: Boxed<()>) -> Boxed<Result<(), Error>> {
+pub fn serve(
+    mut server: Server,
+    routes: Routes,
+    incoming: Incoming,
+    end: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, Result<(), Error>> {
     Box::pin(server.add_routes(routes).serve_with_incoming_shutdown(incoming, end))
 }
 

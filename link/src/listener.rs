@@ -10,7 +10,6 @@ use std::{
 };
 
 use futures_util::Stream;
-use hoist_toolbox::task::InSet;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::mpsc,
@@ -94,7 +93,7 @@ impl Handshakes {
                 task.abort();
             }
         }
-        let task = self.tasks.start(handshake);
+        let task = self.tasks.spawn(handshake);
         self.from.push_back((address, task));
     }
 

@@ -7,6 +7,7 @@
 #![allow(clippy::print_stdout, clippy::unwrap_used)] // it reports, and has nobody to pass an error on to
 
 use std::{
+    collections::BTreeMap,
     env, fs,
     path::Path,
     process::{Command, Stdio},
@@ -36,7 +37,6 @@ use hoist_proto::{
 };
 use hoist_raft::Begin;
 use hoist_store::{Store, StoreError, Tables};
-use hoist_toolbox::SortedMap;
 use serde::{Deserialize, Serialize};
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_stream::{StreamExt, wrappers::TcpListenerStream};
@@ -297,7 +297,7 @@ fn node(id: &NodeId, number: usize) -> Node {
         id: id.clone(),
         meta: Meta::default(),
         spec: NodeSpec {
-            labels: SortedMap::from([("zone".to_owned(), (number % 5).to_string())]),
+            labels: BTreeMap::from([("zone".to_owned(), (number % 5).to_string())]),
             ..NodeSpec::default()
         },
         description: description(number),
@@ -377,7 +377,7 @@ async fn agent(address: &str, place: &Place, number: usize) -> Result<(), tonic:
     let mut session = client.session(request).await?.into_inner();
     let id = session.next().await.unwrap()?.session_id;
     let mut assignments = client.assignments(AssignmentsRequest { session_id: id.clone() }).await?.into_inner();
-    let mut tasks: SortedMap<TaskId, TaskState> = SortedMap::new();
+    let mut tasks: BTreeMap<TaskId, TaskState> = BTreeMap::new();
     let mut due = tokio::time::Instant::now();
     loop {
         let message = tokio::select! {

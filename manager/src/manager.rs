@@ -12,7 +12,6 @@ use hoist_proto::{
 };
 use hoist_raft::{Alone, Begin, Raft};
 use hoist_store::{Store, StoreError};
-use hoist_toolbox::{Collect, task::InSet};
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
@@ -157,7 +156,7 @@ impl Manager {
         let mut running = JoinSet::new();
         if let Some(peers) = peers.clone() {
             let (store, cancel) = (store.clone(), cancel.child_token());
-            running.start(async move {
+            running.spawn(async move {
                 peers.follow(store, cancel).await;
                 Ok(())
             });
@@ -173,7 +172,7 @@ impl Manager {
             images: own.images,
         };
         let (failure, end) = (raft.clone(), cancel.child_token());
-        running.start(async move {
+        running.spawn(async move {
             tokio::select! {
                 biased;
                 why = failure.failed() => Err(ManagerError::Log(why)),
@@ -181,7 +180,7 @@ impl Manager {
             }
         });
         let (leading, token) = (leadership.clone(), cancel.child_token());
-        running.start(async move { leading.run(|token| loops.begin(token), token).await });
+        running.spawn(async move { leading.run(|token| loops.begin(token), token).await });
         let ends = cancel.clone().drop_guard();
         let mut manager = Self { store, raft, control, dispatcher, leadership, peers, running, cancel, _ends: ends };
         if alone {
@@ -285,25 +284,25 @@ impl Loops {
         bootstrap(&self.store, &self.node, &self.hostname).await.map_err(ManagerError::Bootstrap)?;
         let mut loops = JoinSet::new();
         let store = &self.store;
-        loops.start(named("orchestrator", orchestrator::run(store.clone(), token.clone())));
-        loops.start(named("rebalancing", orchestrator::rebalancing(store.clone(), token.clone())));
-        loops.start(named("allocator", allocator::run(store.clone(), token.clone())));
-        loops.start(named("scheduler", scheduler::run(store.clone(), token.clone())));
-        loops.start(named(
+        loops.spawn(named("orchestrator", orchestrator::run(store.clone(), token.clone())));
+        loops.spawn(named("rebalancing", orchestrator::rebalancing(store.clone(), token.clone())));
+        loops.spawn(named("allocator", allocator::run(store.clone(), token.clone())));
+        loops.spawn(named("scheduler", scheduler::run(store.clone(), token.clone())));
+        loops.spawn(named(
             "queue",
             queue::run(store.clone(), self.dispatcher.uses(), self.images.clone(), token.clone()),
         ));
-        loops.start(named("members' loop", members::run(store.clone(), self.raft.clone(), token.clone())));
-        loops.start(named("protocol version loop", protocol_version::run(store.clone(), token.clone())));
-        loops.start(named("root's rotation", ca::rotate::run(store.clone(), token.clone())));
-        loops.start(named("orphans' loop", orphans::run(store.clone(), token.clone())));
+        loops.spawn(named("members' loop", members::run(store.clone(), self.raft.clone(), token.clone())));
+        loops.spawn(named("protocol version loop", protocol_version::run(store.clone(), token.clone())));
+        loops.spawn(named("root's rotation", ca::rotate::run(store.clone(), token.clone())));
+        loops.spawn(named("orphans' loop", orphans::run(store.clone(), token.clone())));
         let (router, watchdog) = (self.dispatcher.clone(), self.dispatcher.clone());
         let routing = token.clone();
-        loops.start(async move {
+        loops.spawn(async move {
             router.route(routing).await;
             Ok(())
         });
-        loops.start(async move { named("dispatcher", watchdog.watch_nodes(token)).await });
+        loops.spawn(async move { named("dispatcher", watchdog.watch_nodes(token)).await });
         Ok(loops)
     }
 }
@@ -333,12 +332,12 @@ async fn bootstrap(store: &Store, node: &NodeId, hostname: &str) -> Result<(), S
                     tx.put(own(node, hostname, store.spoken()))?;
                 }
             }
-            let ready = tx
+            let ready: Vec<_> = tx
                 .nodes()
                 .iter()
                 .filter(|node| node.status.state == NodeState::Ready)
                 .map(|node| node.id.clone())
-                .collect_vec();
+                .collect();
             let now = tx.now();
             for id in ready {
                 tx.modify::<Node>(&id, |node| {

@@ -1,7 +1,7 @@
 //! Decides who has a vote: the nodes' records say who should, raft says who does, and this loop makes raft follow the
 //! records.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
@@ -12,7 +12,6 @@ use hoist_raft::{
     messages::{ConfChangeSingle, ConfChangeType, ConfChangeV2},
 };
 use hoist_store::{Kind, Store, StoreError, Tables, Tx, Wake};
-use hoist_toolbox::{Collect, SortedMap};
 use tokio_util::sync::CancellationToken;
 
 use crate::{peers, protocol_version};
@@ -122,7 +121,7 @@ pub fn take_place(
 fn plan(tables: &Tables, members: &[Member], me: u64) -> Vec<Step> {
     let mut steps = Vec::new();
     let mut change = None;
-    let known: SortedMap<u64, &Member> = members.iter().map(|member| (member.id, member)).collect();
+    let known: BTreeMap<u64, &Member> = members.iter().map(|member| (member.id, member)).collect();
     // A member that is in no record has to go.
     let placed = |id: u64| tables.nodes().iter().any(|node| node.raft.as_ref().is_some_and(|raft| raft.id == id));
     let strangers = || members.iter().map(|member| member.id).filter(|id| *id != me && !placed(*id));
@@ -136,7 +135,7 @@ fn plan(tables: &Tables, members: &[Member], me: u64) -> Vec<Step> {
             (Some(raft), true) => match member {
                 None => change = change.or(Some(Step::Learn(raft.id))),
                 Some(member) if !member.voter && member.active && member.behind < CLOSE => {
-                    change = change.or_else(|| Some(Step::Vote(raft.id, strangers().collect_vec())));
+                    change = change.or_else(|| Some(Step::Vote(raft.id, strangers().collect())));
                 }
                 Some(_) => {}
             },
@@ -176,7 +175,7 @@ fn can_do_without(members: &[Member], id: u64) -> bool {
 async fn act(store: &Store, raft: &Raft, step: Step) -> Result<(), StoreError> {
     let change = |changes: Vec<(u64, ConfChangeType)>| async move {
         let single = |(node_id, change_type)| ConfChangeSingle { change_type, node_id, ..ConfChangeSingle::default() };
-        let changes = changes.into_iter().map(single).collect_vec();
+        let changes: Vec<_> = changes.into_iter().map(single).collect();
         let change = ConfChangeV2 { changes: changes.into(), ..ConfChangeV2::default() };
         raft.change_membership(change).await.map_err(StoreError::Propose)
     };
@@ -184,7 +183,7 @@ async fn act(store: &Store, raft: &Raft, step: Step) -> Result<(), StoreError> {
         Step::Learn(id) => change(vec![(id, ConfChangeType::AddLearnerNode)]).await,
         Step::Vote(id, gone) => {
             let gone = gone.into_iter().map(|id| (id, ConfChangeType::RemoveNode));
-            change([(id, ConfChangeType::AddNode)].into_iter().chain(gone).collect_vec()).await
+            change([(id, ConfChangeType::AddNode)].into_iter().chain(gone).collect()).await
         }
         Step::Remove(id) => change(vec![(id, ConfChangeType::RemoveNode)]).await,
         Step::HandOver(id) => {

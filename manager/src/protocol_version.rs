@@ -10,7 +10,6 @@ use hoist_proto::{
     spec::{Cluster, Node, Role},
 };
 use hoist_store::{Store, StoreError, Tables, Wake};
-use hoist_toolbox::Collect;
 use tokio_util::sync::CancellationToken;
 
 use crate::sweep::Sweep;
@@ -73,7 +72,7 @@ pub(crate) fn require(tables: &Tables, needed: Protocol, what: &str) -> Result<(
         let name = &node.description.hostname;
         if name.is_empty() { node.id.to_string() } else { name.clone() }
     });
-    let behind: Vec<String> = behind.collect_vec();
+    let behind: Vec<String> = behind.collect();
     let who = match behind.as_slice() {
         [] => "the managers have not agreed on it yet".to_owned(),
         [one] => format!("manager {one} has an older hoist"),

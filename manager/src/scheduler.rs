@@ -1,6 +1,6 @@
 //! Assigns pending tasks to nodes: the loop around `hoist-scheduler`.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use hoist_proto::{
     clock::Timestamp,
@@ -9,7 +9,6 @@ use hoist_proto::{
 };
 use hoist_scheduler::{Snapshot, Unsuitable};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, Wake};
-use hoist_toolbox::{Collect, SortedSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -25,11 +24,11 @@ const BATCH: usize = 2000;
 struct Memory {
     snapshot: Snapshot,
     /// Tasks that wait for a node and have not been looked at since something changed, oldest first.
-    fresh: SortedSet<Waiting>,
+    fresh: BTreeSet<Waiting>,
     /// Tasks that no node would take; they are tried again when room is freed or a node changes.
-    waiting: SortedSet<Waiting>,
+    waiting: BTreeSet<Waiting>,
     /// Tasks that have to be with another task, which has not been created yet.
-    followers: SortedSet<Waiting>,
+    followers: BTreeSet<Waiting>,
 }
 
 /// A waiting task, ordered by its age.
@@ -42,7 +41,7 @@ fn by_age(task: &Task) -> Waiting {
 impl Memory {
     fn of(tables: &Tables) -> Self {
         let fresh =
-            tables.tasks().iter().filter(|task| is_pending(task)).map(|task| by_age(task)).collect::<SortedSet<_>>();
+            tables.tasks().iter().filter(|task| is_pending(task)).map(|task| by_age(task)).collect::<BTreeSet<_>>();
         Self { snapshot: Snapshot::of(tables), fresh, ..Self::default() }
     }
 
@@ -136,12 +135,12 @@ async fn place_fresh(store: &Store, memory: &mut Memory, sweep: &mut Sweep) -> R
     }
     store
         .update(|tx| {
-            let mut pending = fresh
+            let mut pending: Vec<_> = fresh
                 .iter()
                 .filter_map(|(_, id)| tx.tasks().get(id))
                 .filter(|task| is_pending(task))
                 .cloned()
-                .collect_vec();
+                .collect();
             // First come, first served. Of tasks created together, those with constraints come first, as others follow
             // them to where their volumes are. Tasks of a service are placed together, which costs least.
             let key = |task: &Arc<Task>| {

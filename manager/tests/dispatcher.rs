@@ -1,7 +1,10 @@
 //! A whole manager with a real log, and an agent that is connected by a socket and behaves as the test specifies.
 #![allow(clippy::unwrap_used)]
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use hoist_compose::LoadOptions;
 use hoist_manager::{
@@ -22,7 +25,6 @@ use hoist_proto::{
         dispatcher_client::DispatcherClient,
     },
 };
-use hoist_toolbox::{SortedMap, SortedSet};
 use tokio::{net::TcpListener, sync::mpsc, task::JoinSet};
 use tokio_stream::{
     StreamExt,
@@ -82,7 +84,7 @@ impl World {
         self.loops.spawn(async move {
             let _ = reporter.progress(UnboundedReceiverStream::new(told)).await;
         });
-        let agent = Agent { client, session: id, tell, fate, tasks: SortedMap::new(), networks: SortedSet::new() };
+        let agent = Agent { client, session: id, tell, fate, tasks: BTreeMap::new(), networks: BTreeSet::new() };
         self.loops.spawn(async move {
             agent.run().await;
             drop(session);
@@ -105,8 +107,8 @@ struct Agent {
     session: String,
     tell: mpsc::UnboundedSender<ProgressReport>,
     fate: Fate,
-    tasks: SortedMap<TaskId, Task>,
-    networks: SortedSet<NetworkId>,
+    tasks: BTreeMap<TaskId, Task>,
+    networks: BTreeSet<NetworkId>,
 }
 
 impl Agent {

@@ -1,7 +1,8 @@
 //! An image's configuration: OCI's config.md with Docker's additional fields.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::spec::Healthcheck;
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
@@ -10,7 +11,7 @@ use crate::platform::Platform;
 use crate::{health, or_default};
 
 /// The configuration blob of an image.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ImageConfig {
     /// The time of its creation, RFC 3339.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -45,7 +46,7 @@ pub struct ImageConfig {
 }
 
 /// The settings with which a container of the image starts.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContainerConfig {
     /// User, and group after a colon, by name or number.
@@ -70,8 +71,8 @@ pub struct ContainerConfig {
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
     /// Labels.
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "SortedMap::is_empty")]
-    pub labels: SortedMap<String, String>,
+    #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
     /// The signal that asks the program to stop, by name or number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<String>,
@@ -96,7 +97,7 @@ pub struct ContainerConfig {
 }
 
 /// The layers of an image.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootFs {
     /// Always `layers`.
     #[serde(rename = "type", default)]
@@ -113,7 +114,7 @@ impl Default for RootFs {
 }
 
 /// One step in the creation of an image.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {
     /// The time of the step, RFC 3339.
@@ -155,7 +156,7 @@ impl ImageConfig {
 /// Reads a set, which is written as an object with empty values.
 fn keys<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     let map = Option::<Map<String, Value>>::deserialize(deserializer)?.unwrap_or_default();
-    Ok(map.into_iter().map(|(key, _)| key).collect_vec())
+    Ok(map.into_iter().map(|(key, _)| key).collect())
 }
 
 fn as_object<S: serde::Serializer>(keys: &[String], serializer: S) -> Result<S::Ok, S::Error> {

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use hoist_proto::spec::Healthcheck;
-use hoist_toolbox::DeserializeFields;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::or_default;
 
 /// Docker's `HealthConfig`: durations are in nanoseconds, and 0 means that a value is inherited.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HealthConfig {
     /// `["NONE"]`, `["CMD", …]`, `["CMD-SHELL", text]`, or empty to inherit.

@@ -1,6 +1,5 @@
 //! The form of layers when they are sent or written.
 
-use hoist_toolbox::DeserializeFields;
 use serde::{Deserialize, Serialize};
 
 use crate::manifest::media_type;
@@ -40,7 +39,7 @@ impl Compression {
 }
 
 /// The form of an image's layers when they are sent or written.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LayerForm {
     /// By default, uncompressed layers are sent with gzip, and written to archives as they are.

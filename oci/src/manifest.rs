@@ -1,7 +1,8 @@
 //! Manifests and indexes in the formats of OCI and of Docker (schema 2).
 
-use hoist_toolbox::{Collect, DeserializeFields, json};
-use hoist_toolbox::{Order, SortedMap};
+use std::collections::BTreeMap;
+
+use hoist_toolbox::json;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::digest::Digest;
@@ -76,7 +77,7 @@ pub mod media_type {
 }
 
 /// A pointer to a blob (OCI descriptor.md).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Descriptor {
     /// The type of the blob; empty if it is unknown.
@@ -91,8 +92,8 @@ pub struct Descriptor {
     /// The platform that the manifest is for, in an index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<Platform>,
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty", deserialize_with = "or_default")]
-    pub annotations: SortedMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_default")]
+    pub annotations: BTreeMap<String, String>,
     /// The kind of artifact that a manifest describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact_type: Option<String>,
@@ -107,14 +108,14 @@ impl Descriptor {
             size,
             urls: Vec::new(),
             platform: None,
-            annotations: SortedMap::new(),
+            annotations: BTreeMap::new(),
             artifact_type: None,
         }
     }
 }
 
 /// One image's manifest (OCI manifest.md; Docker's schema 2 has the same fields).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
     /// Always 2.
@@ -126,12 +127,12 @@ pub struct Manifest {
     /// The layers, oldest first.
     #[serde(default, deserialize_with = "or_default")]
     pub layers: Vec<Descriptor>,
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty", deserialize_with = "or_default")]
-    pub annotations: SortedMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_default")]
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// A list of manifests, one for each platform (OCI image-index.md; Docker's manifest list).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Index {
     /// Always 2.
@@ -142,8 +143,8 @@ pub struct Index {
     /// The manifests; malformed entries are skipped.
     #[serde(default, deserialize_with = "readable")]
     pub manifests: Vec<Descriptor>,
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty", deserialize_with = "or_default")]
-    pub annotations: SortedMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "or_default")]
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// An in-toto predicate about an image, which is listed in an index beside it. The statement around the predicate names
@@ -158,7 +159,7 @@ pub struct Attestation {
 /// Skips malformed entries, so that the others can still be used.
 fn readable<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Descriptor>, D::Error> {
     let entries = Option::<Vec<serde_json::Value>>::deserialize(deserializer)?.unwrap_or_default();
-    Ok(entries.into_iter().filter_map(|entry| json::from_value(&entry).ok()).collect_vec())
+    Ok(entries.into_iter().filter_map(|entry| json::from_value(&entry).ok()).collect())
 }
 
 /// The two kinds of documents that a manifest request can return.
@@ -253,16 +254,16 @@ impl Index {
             None => None,
         };
         let mut found: Vec<(u32, &Descriptor)> =
-            self.manifests.iter().filter_map(|entry| Some((score(entry)?, entry))).collect_vec();
+            self.manifests.iter().filter_map(|entry| Some((score(entry)?, entry))).collect();
         // The sort is stable, as the order of an index is its publisher's preference.
-        found.order_by_key(|(score, _)| std::cmp::Reverse(*score));
-        found.into_iter().map(|(_, entry)| entry).collect_vec()
+        found.sort_by_key(|(score, _)| std::cmp::Reverse(*score));
+        found.into_iter().map(|(_, entry)| entry).collect()
     }
 
     /// Returns the available platforms in their usual spelling.
     pub fn platforms(&self) -> Vec<String> {
         let named = self.manifests.iter().filter_map(|m| m.platform.as_ref());
-        named.filter(|p| p.os != "unknown").map(|p| p.clone().normalised().to_string()).collect_vec()
+        named.filter(|p| p.os != "unknown").map(|p| p.clone().normalised().to_string()).collect()
     }
 }
 

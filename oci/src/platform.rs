@@ -3,13 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
-use hoist_toolbox::{Collect, DeserializeFields};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::or_default;
 
 /// An operating system, architecture and variant, in Go's names.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Platform {
     /// The operating system, such as `linux`; empty if it is unknown, as in Go's programs.
     #[serde(default, deserialize_with = "or_default")]
@@ -165,7 +164,7 @@ impl FromStr for Platform {
     /// Parses `os`, `architecture`, `os/architecture` or `os/architecture/variant`.
     fn from_str(text: &str) -> Result<Platform, PlatformError> {
         let bad = || PlatformError(text.chars().take(100).collect());
-        let parts: Vec<&str> = text.split('/').collect_vec();
+        let parts: Vec<&str> = text.split('/').collect();
         if parts
             .iter()
             .any(|p| p.is_empty() || !p.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.')))

@@ -24,18 +24,3 @@ pub mod text;
 pub mod wire;
 
 pub use hoist_toolbox::unit;
-
-hoist_toolbox::shared_json!(
-    spec::Attachment,
-    spec::Cluster,
-    spec::ClusterNetwork,
-    spec::ClusterVolume,
-    spec::Config,
-    spec::Job,
-    spec::Node,
-    spec::ProjectEvent,
-    spec::Queue,
-    spec::Secret,
-    spec::Service,
-    spec::Task,
-);

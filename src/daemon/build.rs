@@ -11,7 +11,6 @@ use hoist_engine::{Engine, EngineOptions};
 use hoist_image::Images;
 use hoist_network::Networks;
 use hoist_proto::clock;
-use hoist_toolbox::Collect;
 use hoist_volume::Volumes;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -45,7 +44,7 @@ pub async fn build(settings: &DaemonSettings, roots: &Roots, stop: CancellationT
     networks_options.own_namespace = own::mapping().is_some();
     super::network::apply(settings, &mut networks_options)?;
     let heir = names::heir(&roots.run, &networks_options.dns);
-    let pools = networks_options.pools.iter().map(|pool| (pool.base.to_string(), pool.size)).collect_vec();
+    let pools = networks_options.pools.iter().map(|pool| (pool.base.to_string(), pool.size)).collect();
     // They are independent, so open them at the same time.
     let (images, networks) = tokio::join!(Images::open(&roots.data, images_options), Networks::open(networks_options));
     let images = images.map_err(DaemonError::part("cannot open the images"))?;

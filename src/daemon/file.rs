@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use hoist_cli::DaemonFlags;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Order};
 use serde_json::{Map, Value};
 
 use super::{DaemonError, DaemonSettings, keys, own};
@@ -28,7 +27,7 @@ pub fn settings(flags: &DaemonFlags) -> Result<DaemonSettings, DaemonError> {
     keys::check(&path, &file)?;
     let mut both = conflicts(&given, &file);
     if !both.is_empty() {
-        both.order();
+        both.sort();
         return Err(DaemonError::Twice { path, what: both.join(", ") });
     }
     let by_file = !file.is_empty();
@@ -69,7 +68,7 @@ fn read(path: &Path, must_be: bool) -> Result<Map<String, Value>, DaemonError> {
 /// unclear.
 fn conflicts(given: &Map<String, Value>, file: &Map<String, Value>) -> Vec<String> {
     let both = given.iter().filter_map(|(key, flag)| Some((key, flag, file.get(key)?)));
-    both.map(|(key, flag, file)| format!("{key} (from flag: {flag}, from file: {file})")).collect_vec()
+    both.map(|(key, flag, file)| format!("{key} (from flag: {flag}, from file: {file})")).collect()
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@ use hoist_proto::{
     id::NodeId,
     spec::{ProjectEvent, ResourceKind, TaskImage},
 };
-use hoist_toolbox::task;
 use tokio::sync::mpsc::Sender;
 
 use hoist_api::{auth, error::ApiError, stream::progress::Board, used_by};
@@ -137,7 +136,7 @@ impl ImageSource for LocalImages {
                 ResourceKind::Network => Some(self.engine.networks().inspect(name).await.is_ok()),
                 ResourceKind::Volume => {
                     let (volumes, name) = (self.engine.volumes().clone(), name.to_owned());
-                    task::spawn_blocking(move || volumes.inspect(&name).is_ok()).await.ok()
+                    tokio::task::spawn_blocking(move || volumes.inspect(&name).is_ok()).await.ok()
                 }
                 _ => None,
             }

@@ -7,7 +7,6 @@ use std::{
     process::Command,
 };
 
-use hoist_toolbox::task;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{Pid, PidfdFlags, getpid, pidfd_open},
@@ -48,7 +47,7 @@ impl Job {
         // The other constructor is unsafe because a type may return a wrong descriptor; `OwnedFd` returns its own.
         #[allow(deprecated)]
         let process = AsyncFd::with_interest(self.0.try_clone()?, Interest::READABLE)?;
-        task::spawn(async move {
+        tokio::spawn(async move {
             if process.readable().await.is_ok() {
                 stop.cancel();
             }

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use hoist_toolbox::json;
 use hoist_toolbox::suggest;
-use hoist_toolbox::{Collect, json};
 use serde_json::{Map, Value};
 
 use super::DaemonError;
@@ -130,7 +130,7 @@ fn is_nothing(value: &Value) -> bool {
 /// Returns a sentence for each key in the file that has no effect.
 pub fn without_effect(file: &Map<String, Value>) -> Vec<String> {
     let known = WITHOUT_EFFECT.iter().filter(|(key, _)| file.get(*key).is_some_and(|value| !is_nothing(value)));
-    let mut said: Vec<String> = known.map(|(key, why)| format!("{key} has no effect: {why}")).collect_vec();
+    let mut said: Vec<String> = known.map(|(key, why)| format!("{key} has no effect: {why}")).collect();
     let systemd = |option: &Value| option == "native.cgroupdriver=systemd";
     if file.get("exec-opts").and_then(Value::as_array).is_some_and(|options| options.iter().any(systemd)) {
         said.push("native.cgroupdriver=systemd has no effect: Hoist manages cgroups without systemd".to_owned());

@@ -9,7 +9,6 @@ use std::{
 };
 
 use hoist_api::Listener;
-use hoist_toolbox::Collect;
 use tokio::net::{TcpListener, UnixListener};
 
 use super::{DaemonError, DaemonSettings, roots::Roots, tls};
@@ -153,7 +152,7 @@ fn inherited(host: &str) -> Result<Vec<UnixListener>, DaemonError> {
             listener.set_nonblocking(true).map_err(|err| DaemonError::Descriptor(number, err))?;
             UnixListener::from_std(listener).map_err(|err| DaemonError::Descriptor(number, err))
         })
-        .try_collect_vec()
+        .collect()
 }
 
 fn group_id(asked: Option<&str>) -> Result<Option<u32>, DaemonError> {

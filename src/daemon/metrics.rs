@@ -1,8 +1,8 @@
 //! Serves metrics on `metrics-addr`, without authentication.
 
-use axum::{Router, http::header, response::IntoResponse};
+use axum::{Router, http::header, response::IntoResponse, routing::get};
+use hoist_api::pages::Arrivals;
 use hoist_api::{State, metrics};
-use hoist_api::{methods::get, pages::Arrivals};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 

@@ -19,7 +19,6 @@ use std::{
 use fs_err::os::unix::fs::OpenOptionsExt;
 use hoist_network::{DnsOptions, Names};
 use hoist_toolbox::json;
-use hoist_toolbox::task;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 /// The name under which the program runs as this process.
@@ -38,7 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub async fn keep(run_root: &Path) {
     let Some(names) = Names::now() else { return };
     let path = run_root.join(FILE);
-    let started = task::spawn_blocking(move || start(&names, &path));
+    let started = tokio::task::spawn_blocking(move || start(&names, &path));
     match tokio::time::timeout(PATIENCE, started).await {
         Ok(Ok(Ok(()))) => tracing::info!("container names resolve until the next daemon starts"),
         Ok(Ok(Err(error))) => tracing::warn!(%error, "container names do not resolve until the next daemon starts"),

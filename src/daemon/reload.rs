@@ -5,7 +5,6 @@ use std::sync::Arc;
 use hoist_api::State;
 use hoist_cli::DaemonFlags;
 use hoist_engine::Actor;
-use hoist_toolbox::Collect;
 
 use super::{DaemonSettings, file, log, service};
 
@@ -41,7 +40,7 @@ async fn apply(old: DaemonSettings, new: DaemonSettings, state: &State) -> Daemo
         attributes: [
             ("name".to_owned(), facts.host_name.clone()),
             ("debug".to_owned(), facts.debug.to_string()),
-            ("runtimes".to_owned(), runtimes.list().into_keys().collect_vec().join(" ")),
+            ("runtimes".to_owned(), runtimes.list().into_keys().collect::<Vec<_>>().join(" ")),
             ("default-runtime".to_owned(), runtimes.default_name().to_owned()),
             ("labels".to_owned(), serde_json::json!(facts.labels).to_string()),
             ("registry-mirrors".to_owned(), serde_json::json!(facts.registry_mirrors).to_string()),

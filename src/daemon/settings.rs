@@ -1,6 +1,7 @@
 //! The daemon's settings, combined from flags, file, environment and defaults.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
 };
@@ -12,7 +13,7 @@ use hoist_proto::{
     spec::{Logging, NamespaceMode, SeccompChoice, Ulimit},
     unit,
 };
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
+use hoist_toolbox::json;
 use hoist_toolbox::{instance::DATA_ROOT, user_roots};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -21,7 +22,7 @@ use tracing::level_filters::LevelFilter;
 use super::{DaemonError, roots::RUN_ROOT};
 
 /// All settings of a daemon, under dockerd's names.
-#[derive(Debug, Clone, Default, PartialEq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct DaemonSettings {
     /// Sentences about keys of the file that have no effect.
@@ -57,7 +58,7 @@ pub struct DaemonSettings {
     pub icc: Option<bool>,
     pub ip_masq: Option<bool>,
     pub ip: Option<IpAddr>,
-    pub default_network_opts: SortedMap<String, SortedMap<String, String>>,
+    pub default_network_opts: BTreeMap<String, BTreeMap<String, String>>,
     pub host_gateway_ip: Option<IpAddr>,
     pub host_gateway_ips: Vec<IpAddr>,
     pub mtu: Option<u32>,
@@ -65,8 +66,8 @@ pub struct DaemonSettings {
     pub dns_search: Vec<String>,
     pub dns_opts: Vec<String>,
     pub log_driver: Option<String>,
-    pub log_opts: SortedMap<String, String>,
-    pub default_ulimits: SortedMap<String, Limit>,
+    pub log_opts: BTreeMap<String, String>,
+    pub default_ulimits: BTreeMap<String, Limit>,
     pub default_shm_size: Option<Size>,
     pub init: bool,
     pub no_new_privileges: bool,
@@ -77,7 +78,7 @@ pub struct DaemonSettings {
     pub default_cgroupns_mode: Option<String>,
     pub seccomp_profile: Option<String>,
     pub default_runtime: Option<String>,
-    pub runtimes: SortedMap<String, Runtime>,
+    pub runtimes: BTreeMap<String, Runtime>,
     pub oom_score_adjust: Option<i32>,
     pub swarm_default_advertise_addr: Option<String>,
     pub userland_proxy: Option<bool>,
@@ -86,16 +87,16 @@ pub struct DaemonSettings {
     pub max_download_attempts: Option<u32>,
     pub labels: Vec<String>,
     pub cdi_spec_dirs: Option<Vec<PathBuf>>,
-    pub features: SortedMap<String, bool>,
+    pub features: BTreeMap<String, bool>,
     pub node_generic_resources: Vec<String>,
     /// The newest version of the cluster's protocol that this node may use.
     pub cluster_protocol: Option<u32>,
     /// Devices of this node by kind.
-    pub devices: SortedMap<String, hoist_device::Declared>,
+    pub devices: BTreeMap<String, hoist_device::Declared>,
 }
 
 /// `proxies`: the proxies for registries. The environment's variables apply to those that are not set.
-#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Proxies {
     pub http_proxy: Option<String>,
@@ -104,7 +105,7 @@ pub struct Proxies {
 }
 
 /// A range of `default-address-pools`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AddressPool {
     pub base: String,
@@ -112,7 +113,7 @@ pub struct AddressPool {
 }
 
 /// A limit of `default-ulimits`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Limit {
     pub name: String,
@@ -250,10 +251,8 @@ impl DaemonSettings {
         {
             return Err(wrong("cdi-spec-dir", &dir.to_string_lossy(), "expected an absolute path"));
         }
-        let named = self
-            .cdi_spec_dirs
-            .clone()
-            .map(|dirs| dirs.into_iter().filter(|dir| !dir.as_os_str().is_empty()).collect_vec());
+        let named =
+            self.cdi_spec_dirs.clone().map(|dirs| dirs.into_iter().filter(|dir| !dir.as_os_str().is_empty()).collect());
         let spec_dirs = match self.features.get("cdi") {
             Some(false) => Vec::new(),
             _ => named.unwrap_or(usual.spec_dirs),
@@ -275,7 +274,7 @@ impl DaemonSettings {
 
     /// Returns the pools of `default-address-pools`.
     pub fn address_pools(&self) -> Result<Vec<Pool>, DaemonError> {
-        self.default_address_pools.iter().map(pool).try_collect_vec()
+        self.default_address_pools.iter().map(pool).collect()
     }
 
     /// Parses a subnet in the value of a setting.
@@ -339,7 +338,7 @@ impl DaemonSettings {
         };
         Ok(ContainerDefaults {
             logging: Logging { driver: self.log_driver.clone(), options: self.log_opts.clone() },
-            ulimits: ulimits.try_collect_vec()?,
+            ulimits: ulimits.collect::<Result<_, _>>()?,
             shm_size,
             init: self.init,
             dns_search: self.dns_search.clone(),
@@ -347,7 +346,7 @@ impl DaemonSettings {
             ipc: self.namespace("default-ipc-mode", self.default_ipc_mode.as_deref(), "shareable")?,
             cgroup_namespace: self.namespace("default-cgroupns-mode", self.default_cgroupns_mode.as_deref(), "host")?,
             seccomp: self.seccomp()?,
-            host_gateway: self.host_gateway_ip.into_iter().chain(self.host_gateway_ips.iter().copied()).collect_vec(),
+            host_gateway: self.host_gateway_ip.into_iter().chain(self.host_gateway_ips.iter().copied()).collect(),
             no_new_privileges: self.no_new_privileges,
             selinux: self.selinux_enabled,
         })

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use hoist_toolbox::task;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::Notify,
@@ -19,7 +18,7 @@ pub fn stop_token(hangups: Arc<Notify>, ignores_term: bool) -> Result<Cancellati
     let mut quit = signal(SignalKind::quit()).map_err(DaemonError::Runtime)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(DaemonError::Runtime)?;
     let cancel = token.clone();
-    task::spawn(async move {
+    tokio::spawn(async move {
         loop {
             tokio::select! {
                 _ = terminate.recv(), if !ignores_term => break,

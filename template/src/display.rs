@@ -3,7 +3,7 @@
 use std::fmt::{self, Write};
 
 use base64::Engine;
-use hoist_toolbox::{Collect, unit};
+use hoist_toolbox::unit;
 use serde_json::Value as Json;
 
 use crate::value::{Map, Object, Of, Value};
@@ -32,7 +32,7 @@ impl fmt::Display for Value {
             }
             Self::Map(map) => {
                 // Go prints maps sorted by key.
-                let mut entries = map.entries.iter().collect_vec();
+                let mut entries: Vec<_> = map.entries.iter().collect();
                 entries.sort_by_key(|(key, _)| *key);
                 spaced(f, "map[", entries.into_iter(), |f, (key, value)| write!(f, "{key}:{}", Inner(value)))
             }
@@ -121,7 +121,7 @@ impl Value {
 impl Map {
     fn to_json(&self) -> Json {
         let entries = self.entries.iter().filter(|(_, value)| !matches!(value, Value::Method(_)));
-        let mut entries = entries.collect_vec();
+        let mut entries: Vec<_> = entries.collect();
         match self.of {
             Of::Data { unset: true, .. } => return Json::Null,
             // The columns of a row keep their order.

@@ -2,8 +2,6 @@
 
 use std::cmp::Ordering;
 
-use hoist_toolbox::Collect;
-
 use crate::{Names, Value, printf::sprintf, value::Of};
 
 /// The names of all functions.
@@ -75,9 +73,9 @@ pub fn call(name: &str, args: &[Value], names: Names, longest: usize) -> Result<
             let [whole, separator] = two(args)?;
             let (whole, separator) = (text(whole)?, text(separator)?);
             let parts: Vec<Value> = if separator.is_empty() {
-                whole.chars().map(|c| Value::Str(c.to_string())).collect_vec()
+                whole.chars().map(|c| Value::Str(c.to_string())).collect()
             } else {
-                whole.split(separator.as_str()).map(Value::from).collect_vec()
+                whole.split(separator.as_str()).map(Value::from).collect()
             };
             Value::list(parts)
         }

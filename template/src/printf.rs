@@ -1,7 +1,5 @@
 //! `printf` with the verbs that apply to these values.
 
-use hoist_toolbox::Collect;
-
 use crate::Value;
 
 /// Formats values like Go's Sprintf: a value that does not fit its verb becomes `%!d(string=…)`.
@@ -50,7 +48,7 @@ pub fn sprintf(format: &str, args: &[Value], longest: usize) -> Result<String, S
             },
         }
     }
-    let extra: Vec<String> = args.map(|value| format!("{}={value}", type_name(value))).collect_vec();
+    let extra: Vec<String> = args.map(|value| format!("{}={value}", type_name(value))).collect();
     if !extra.is_empty() {
         out.push_str(&format!("%!(EXTRA {})", extra.join(", ")));
     }

@@ -2,8 +2,6 @@
 
 use std::{fmt::Write, ops::Range};
 
-use hoist_toolbox::Collect;
-
 use crate::{
     TemplateError, Unknown, Value, functions,
     program::{Act, Program, Routine},
@@ -108,7 +106,7 @@ impl Call {
     fn new(routine: Routine, dot: Value, back: usize) -> Self {
         let mut slots = vec![Value::Missing; routine.slots.max(1)];
         slots[0] = dot;
-        Self { slots, loops: (0..routine.loops).map(|_| Items::Numbers(0..0)).collect_vec(), back }
+        Self { slots, loops: (0..routine.loops).map(|_| Items::Numbers(0..0)).collect(), back }
     }
 }
 
@@ -124,15 +122,15 @@ impl Items {
         let pairs: Vec<(Value, Value)> = match value {
             Value::Missing | Value::Nil | Value::List(None) => return Ok(None),
             Value::Int(count) => return Ok((count > 0).then_some(Self::Numbers(0..count))),
-            Value::List(Some(values)) => (0..).map(Value::Int).zip(values.iter().cloned()).collect_vec(),
+            Value::List(Some(values)) => (0..).map(Value::Int).zip(values.iter().cloned()).collect(),
             Value::Bytes(bytes) => {
-                (0..).map(Value::Int).zip(bytes.iter().map(|byte| Value::Int(i64::from(*byte)))).collect_vec()
+                (0..).map(Value::Int).zip(bytes.iter().map(|byte| Value::Int(i64::from(*byte)))).collect()
             }
             Value::Map(map) => {
                 // Go iterates over maps in the order of their keys.
-                let mut entries = map.entries.iter().collect_vec();
+                let mut entries: Vec<_> = map.entries.iter().collect();
                 entries.sort_by_key(|(key, _)| *key);
-                entries.into_iter().map(|(key, value)| (Value::Str(key.clone()), value.clone())).collect_vec()
+                entries.into_iter().map(|(key, value)| (Value::Str(key.clone()), value.clone())).collect()
             }
             other => return Err(format!("cannot range over {}", other.kind())),
         };
@@ -203,7 +201,7 @@ impl Run {
                 let result = match self.pop() {
                     Value::Method(method) => {
                         let piped = if *is_piped { Some(self.pop()) } else { None };
-                        method(&values.into_iter().chain(piped).collect_vec())?
+                        method(&values.into_iter().chain(piped).collect::<Vec<_>>())?
                     }
                     value if *arguments > 0 || *is_piped => {
                         return Err(format!("{} takes no arguments", value.kind()).into());
@@ -273,7 +271,7 @@ impl Run {
         found.ok_or_else(|| {
             let mut known = match value {
                 Value::Object(object) => object.names(),
-                Value::Map(map) => map.entries.keys().cloned().collect_vec(),
+                Value::Map(map) => map.entries.keys().cloned().collect(),
                 _ => Vec::new(),
             };
             known.sort_unstable();

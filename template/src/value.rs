@@ -2,7 +2,6 @@
 
 use std::{cmp::Ordering, rc::Rc};
 
-use hoist_toolbox::Collect;
 use indexmap::IndexMap;
 
 use crate::api::Shape;
@@ -161,7 +160,7 @@ impl From<serde_json::Value> for Value {
                 None => Self::Float(number.as_f64().unwrap_or(f64::NAN)),
             },
             serde_json::Value::String(text) => Self::Str(text),
-            serde_json::Value::Array(values) => Self::list(values.into_iter().map(Self::from).collect_vec()),
+            serde_json::Value::Array(values) => Self::list(values.into_iter().map(Self::from).collect()),
             serde_json::Value::Object(values) => Self::Map(Rc::new(Map {
                 entries: values.into_iter().map(|(key, value)| (key, Self::from(value))).collect(),
                 of: Of::Json,

@@ -11,48 +11,33 @@
 //!   user's daemon, [`batch_job`] finds the process with which a user's job ends.
 //! - [`SYSTEM_DIRS`] are the directories that belong to the system.
 //! - [`blocking`] runs work that blocks. [`tls`] helps clients of TLS servers.
-//! - Code that is compiled once instead of at every use, which keeps builds short: [`json`], [`task`], [`Order`],
-//!   [`Collect`], [`SortedMap`], [`SortedSet`], [`DeserializeFields`] and [`boxed`](macro@boxed).
+//! - [`json`] reads JSON with errors that name the field. [`boxed`](macro@boxed) boxes the future of an async function.
 
 #![forbid(unsafe_code)]
 
 pub mod batch_job;
+mod blocking;
 mod bytes;
 mod causes;
-mod collect;
-#[doc(hidden)]
-pub mod fields;
 pub mod ids;
 pub mod instance;
 pub mod json;
 pub mod kernel;
-mod order;
 mod path_match;
 mod percent;
 mod replace;
 mod room;
-pub mod sorted;
 pub mod suggest;
 mod system_dirs;
-pub mod task;
 pub mod text_file;
 pub mod tls;
 mod truth;
 pub mod unit;
 pub mod user_roots;
 
+pub use blocking::blocking;
 pub use bytes::{hex, random};
 pub use causes::{chain, with_causes};
-pub use collect::Collect;
-/// Implements serde's `Deserialize` for a struct with named fields.
-///
-/// serde's derive generates a parser for each struct; with this one, all structs share one loop. It has serde's error
-/// messages and these of its attributes: `default`, `deny_unknown_fields` and `rename_all` on the struct, and `rename`,
-/// `default`, `with`, `deserialize_with`, `skip` and one `flatten` on fields. Others do not compile.
-///
-/// Unlike with serde's, a struct is never read from a list, and a key without a default may only be missing if the
-/// field's type is written as `Option<…>`.
-pub use hoist_macros::DeserializeFields;
 /// Makes an async function return its future on the heap. On a trait or its implementation it does so for every async
 /// function, which allows `dyn` for the trait.
 ///
@@ -62,14 +47,11 @@ pub use hoist_macros::DeserializeFields;
 ///
 /// The future is `Send`, except with `#[boxed(local)]`.
 pub use hoist_macros::boxed;
-pub use order::Order;
 pub use path_match::path_match;
 pub use percent::{UNRESERVED, percent};
 pub use replace::{Replace, remove_temporaries};
 pub use room::Room;
-pub use sorted::{SortedMap, SortedSet};
 pub use system_dirs::SYSTEM_DIRS;
-pub use task::blocking;
 pub use truth::truth;
 
 /// Returns the machine's name.

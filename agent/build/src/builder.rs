@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hoist_oci::Platform;
-use hoist_toolbox::Collect;
 use tokio_util::sync::CancellationToken;
 
 use self::upkeep::Upkeep;
@@ -213,7 +212,7 @@ fn announce(graph: &Graph, first: u32, events: &Events) {
             name: node.name.clone(),
             stage: Some(node.stage.clone()),
             span: Some(node.span),
-            inputs: node.inputs().into_iter().map(step).collect_vec(),
+            inputs: node.inputs().into_iter().map(step).collect(),
         }));
     }
     for (message, span) in &graph.warnings {

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use hoist_toolbox::DeserializeFields;
 use serde::{Deserialize, Serialize};
 
 use crate::dockerfile::Span;
@@ -18,7 +17,7 @@ impl fmt::Display for StepId {
 }
 
 /// Information about a step before it runs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepInfo {
     pub id: StepId,
     /// `[build 2/5] RUN make`, `exporting to image`, ….

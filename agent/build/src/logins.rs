@@ -1,13 +1,12 @@
 //! Credentials for registries, looked up when a build meets a registry.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hoist_proto::spec::Credentials;
-use hoist_toolbox::SortedMap;
 use tokio::sync::OnceCell;
 
 use crate::BuildError;
@@ -21,7 +20,7 @@ pub trait Keychain: Send + Sync {
 /// Other names under which clients know Docker Hub.
 const HUB: [&str; 3] = ["index.docker.io", "https://index.docker.io/v1/", "registry-1.docker.io"];
 
-impl Keychain for SortedMap<String, Credentials> {
+impl Keychain for BTreeMap<String, Credentials> {
     fn credentials(&self, registry: String) -> BoxFuture<'_, Result<Option<Credentials>, BuildError>> {
         let aliases = if registry == "docker.io" { HUB.as_slice() } else { &[] };
         let found = self.get(&registry).or_else(|| aliases.iter().find_map(|name| self.get(*name)));
@@ -67,8 +66,8 @@ impl Logins {
     }
 }
 
-impl From<SortedMap<String, Credentials>> for Logins {
-    fn from(fixed: SortedMap<String, Credentials>) -> Self {
+impl From<BTreeMap<String, Credentials>> for Logins {
+    fn from(fixed: BTreeMap<String, Credentials>) -> Self {
         Self::new(fixed)
     }
 }
@@ -110,7 +109,7 @@ mod tests {
 
     #[tokio::test]
     async fn docker_hub_has_several_names() {
-        let fixed = SortedMap::from([("https://index.docker.io/v1/".to_owned(), Credentials::default())]);
+        let fixed = BTreeMap::from([("https://index.docker.io/v1/".to_owned(), Credentials::default())]);
         let logins = Logins::from(fixed);
         assert!(logins.of("docker.io").await.unwrap().is_some());
         assert!(logins.of("example.org").await.unwrap().is_none());

@@ -1,12 +1,12 @@
 //! The request for a build.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use hoist_oci::LayerForm;
 use hoist_proto::spec::{Resources, Ulimit};
-use hoist_toolbox::{DeserializeFields, SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 use crate::dockerfile::NetworkMode;
@@ -22,23 +22,23 @@ pub struct BuildRequest {
     /// The files for `COPY` and `ADD`; without a context, these can only use other sources.
     pub context: Option<Context>,
     /// Further contexts by name (`--build-context`). They also replace a stage or an image of that name.
-    pub contexts: SortedMap<String, NamedContext>,
+    pub contexts: BTreeMap<String, NamedContext>,
     /// The stage to build; the last one when `None`.
     pub target: Option<String>,
     /// `--build-arg`, with its values.
-    pub args: SortedMap<String, String>,
+    pub args: BTreeMap<String, String>,
     /// Labels of the image, in addition to the Dockerfile's.
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// Annotations of the image's manifest.
-    pub annotations: SortedMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
     /// Annotations of the index of images.
-    pub index_annotations: SortedMap<String, String>,
+    pub index_annotations: BTreeMap<String, String>,
     /// `os/arch[/variant]`; this machine's when empty.
     pub platforms: Vec<String>,
     /// Whether to run every step again, even if its result is cached.
     pub no_cache: bool,
     /// Stages whose steps are run again, by name or number.
-    pub no_cache_filter: SortedSet<String>,
+    pub no_cache_filter: BTreeSet<String>,
     /// Whether to ask the registry for base images even if they exist locally.
     pub pull: bool,
     /// The network of `RUN` steps that do not specify one.
@@ -52,11 +52,11 @@ pub struct BuildRequest {
     /// The parent of the steps' cgroups.
     pub cgroup_parent: Option<String>,
     /// `--secret`: the secrets for `RUN --mount=type=secret`, by id.
-    pub secrets: SortedMap<String, Secret>,
+    pub secrets: BTreeMap<String, Secret>,
     /// `--ssh`: an agent's socket on this machine, by id.
-    pub ssh: SortedMap<String, PathBuf>,
+    pub ssh: BTreeMap<String, PathBuf>,
     /// `--allow`.
-    pub entitlements: SortedSet<Entitlement>,
+    pub entitlements: BTreeSet<Entitlement>,
     /// Where the result is written; when empty, an image without a name is created.
     pub outputs: Vec<Output>,
     /// The names of the resulting image, as users write them.
@@ -152,7 +152,7 @@ impl From<NetworkMode> for NetworkChoice {
 }
 
 /// The attestations that a build makes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Attestations {
     pub provenance: Option<Provenance>,
@@ -160,7 +160,7 @@ pub struct Attestations {
 }
 
 /// The settings of a provenance.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Provenance {
     /// Also includes the arguments, the Dockerfile and the steps.
@@ -237,7 +237,7 @@ pub enum Output {
 }
 
 /// The options for an image in one output.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ImageOutput {
     /// Whether to use OCI's media types instead of Docker's.
@@ -245,9 +245,9 @@ pub struct ImageOutput {
     /// Names for this output only, in addition to [`BuildRequest::tags`].
     pub names: Vec<String>,
     /// Annotations of its manifests, in addition to [`BuildRequest::annotations`].
-    pub annotations: SortedMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
     /// Annotations of its index, in addition to [`BuildRequest::index_annotations`].
-    pub index_annotations: SortedMap<String, String>,
+    pub index_annotations: BTreeMap<String, String>,
     /// The compression of its layers when they are sent or written.
     pub layers: LayerForm,
     /// Whether it is also pushed to the registries in its names, and how.
@@ -264,10 +264,10 @@ pub enum Push {
 }
 
 /// A cache outside this machine's own, as in `--cache-from` and `--cache-to`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheLocation {
     /// `registry`, `local`, `inline`.
     pub kind: String,
     /// `ref`, `src`, `dest`, `mode`, ….
-    pub options: SortedMap<String, String>,
+    pub options: BTreeMap<String, String>,
 }

@@ -1,10 +1,11 @@
 //! The result of a build, and information about the cache.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 /// The result of a completed build.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildResult {
     /// The image's id (the digest of its configuration), if the build has created an image.
     pub image: Option<String>,
@@ -13,11 +14,11 @@ pub struct BuildResult {
     /// The names that it was given, in their short form.
     pub names: Vec<String>,
     /// The contents of `--metadata-file`: `containerimage.digest`, `containerimage.config.digest`, `image.name`, ….
-    pub metadata: SortedMap<String, serde_json::Value>,
+    pub metadata: BTreeMap<String, serde_json::Value>,
 }
 
 /// An entry of the build cache.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheEntry {
     /// Does not change as long as the entry exists.
     pub id: String,

@@ -1,6 +1,7 @@
 //! The engine's functions that the builder needs: images, layers, mounts and processes.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 
 use hoist_oci::{Attestation, Compression, Digest, ImageConfig, LayerForm, Platform};
 use hoist_proto::spec::{Resources, Ulimit};
-use hoist_toolbox::{DeserializeFields, SortedMap};
+use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
 use crate::{BuildError, Logins, NetworkChoice, Push, Secret, Stream};
@@ -115,7 +116,7 @@ pub struct NamedDevices {
 pub type Sink = Arc<dyn Fn(Stream, &[u8]) + Send + Sync>;
 
 /// The digests and sizes of a layer's archive.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, Deserialize)]
 pub struct LayerDigest {
     /// The digest of the uncompressed archive.
     pub diff_id: Digest,
@@ -124,12 +125,12 @@ pub struct LayerDigest {
     /// Total size of the files in bytes.
     pub files: u64,
     /// The blobs that it was compressed to for external caches.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub blobs: SortedMap<Compression, LayerBlob>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub blobs: BTreeMap<Compression, LayerBlob>,
 }
 
 /// A layer's blob at a registry or in an image layout.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, Deserialize)]
 pub struct LayerBlob {
     pub media_type: String,
     pub digest: String,
@@ -166,7 +167,7 @@ pub struct NewImage {
     pub layers: Vec<(String, LayerDigest)>,
     pub names: Vec<String>,
     pub oci: bool,
-    pub annotations: SortedMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// An image in an index.
@@ -185,7 +186,7 @@ pub struct NewIndex {
     pub oci: bool,
     pub layers: LayerForm,
     /// Annotations of the index itself.
-    pub annotations: SortedMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// The engine's functions that builds need. They may be called by several builds at once.

@@ -4,6 +4,7 @@
 //! needs it when it ends. `state` protects the list of devices, for which files are read; only callers that request
 //! devices or ask about them wait for it. Neither lock is held while waiting for a driver.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use hoist_choice::{Hold, Key, Ledger, Pool, Share, StandIns, choose_all};
 use hoist_proto::spec::{DeviceFigures, DeviceKind, DeviceRequest, DeviceUse, LocalHold};
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::cdi::{self, SPEC_DIRS, Spec};
 use crate::grant::{self, Grant};
@@ -31,7 +31,7 @@ pub struct Options {
     /// Directories with CDI specifications; later ones take precedence. None are read when empty.
     pub spec_dirs: Vec<PathBuf>,
     /// Declared devices, by kind.
-    pub declared: SortedMap<String, Declared>,
+    pub declared: BTreeMap<String, Declared>,
     /// Plain counters in dockerd's form: `NAME=number`, `NAME=id`.
     pub generic: Vec<String>,
     /// Whether to ask drivers and sysfs for devices.
@@ -41,8 +41,8 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            spec_dirs: SPEC_DIRS.iter().map(PathBuf::from).collect_vec(),
-            declared: SortedMap::new(),
+            spec_dirs: SPEC_DIRS.iter().map(PathBuf::from).collect(),
+            declared: BTreeMap::new(),
             generic: Vec::new(),
             hardware: true,
         }
@@ -74,7 +74,7 @@ struct Inner {
 struct Books {
     ledger: Ledger,
     uses: Uses,
-    figures: SortedMap<Key, DeviceFigures>,
+    figures: BTreeMap<Key, DeviceFigures>,
 }
 
 impl Default for Devices {
@@ -161,13 +161,13 @@ impl Devices {
     /// not know it. May wait for drivers, so do not call this on a thread that must not block.
     pub fn described(&self, local: &dyn Fn(&str) -> Option<String>) -> Vec<DeviceKind> {
         self.get_to_know();
-        let mut kinds: Vec<DeviceKind> = self.state().inventory.kinds.iter().map(Kind::plain).collect_vec();
+        let mut kinds: Vec<DeviceKind> = self.state().inventory.kinds.iter().map(Kind::plain).collect();
         let ledger = self.books().ledger.clone();
         for kind in &mut kinds {
             for device in &mut kind.devices {
                 let holds = ledger.holds(&(kind.name.clone(), device.name.clone())).iter();
                 let held = holds.filter_map(|hold| Some(LocalHold { holder: local(&hold.holder)?, parts: hold.parts }));
-                device.held = held.collect_vec();
+                device.held = held.collect();
             }
         }
         kinds
@@ -283,7 +283,7 @@ impl Devices {
             let state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
             state.is_open(kind)
         };
-        let counted: Vec<&Assigned> = assigned.iter().filter(|one| !is_open(&one.kind)).collect_vec();
+        let counted: Vec<&Assigned> = assigned.iter().filter(|one| !is_open(&one.kind)).collect();
         let mut books = self.books();
         books.ledger.release(holder);
         for one in counted {
@@ -356,7 +356,7 @@ impl Devices {
         self.tend(&state);
         let now = Instant::now();
         let span = state.looked.replace(now).map_or(Duration::ZERO, |before| now.duration_since(before));
-        let (mut figures, mut changed) = (SortedMap::new(), false);
+        let (mut figures, mut changed) = (BTreeMap::new(), false);
         let kinds = std::mem::take(&mut state.inventory.kinds);
         for kind in &kinds {
             for device in &kind.devices {
@@ -376,7 +376,7 @@ impl Devices {
         for (key, (shares, found)) in &figures {
             uses.add(ledger, key, *shares, before.get(key), found, span);
         }
-        *before = figures.into_iter().map(|(key, (_, found))| (key, found)).collect::<SortedMap<_, _>>();
+        *before = figures.into_iter().map(|(key, (_, found))| (key, found)).collect::<BTreeMap<_, _>>();
         drop(books);
         self.inner.measured.store(any, Ordering::Relaxed);
         if changed {
@@ -406,14 +406,14 @@ impl Devices {
                 measured.insert(key, figures);
             }
         }
-        measured.into_iter().map(|((kind, name), figures)| Measured { kind, name, figures }).collect_vec()
+        measured.into_iter().map(|((kind, name), figures)| Measured { kind, name, figures }).collect()
     }
 
     /// Returns the latest measurements of each device that a holder has.
     pub fn figures_of(&self, holder: &str) -> Vec<DeviceFigures> {
         let books = self.books();
         let held = |key: &Key| books.ledger.holds(key).iter().any(|hold| hold.holder == holder);
-        books.figures.iter().filter(|(key, _)| held(key)).map(|(_, figures)| figures.clone()).collect_vec()
+        books.figures.iter().filter(|(key, _)| held(key)).map(|(_, figures)| figures.clone()).collect()
     }
 
     /// Returns how much a holder has used its devices so far.
@@ -441,7 +441,7 @@ fn choose(
     previous: &[Assigned],
     name: &dyn Fn(&str) -> String,
 ) -> Result<Chosen> {
-    let kinds: Vec<DeviceKind> = inventory.kinds.iter().map(Kind::plain).collect_vec();
+    let kinds: Vec<DeviceKind> = inventory.kinds.iter().map(Kind::plain).collect();
     // Requests that may get integrated graphics name them: the cluster's scheduler has chosen the devices.
     let stand_ins = StandIns { parts: true, graphics: false };
     let pool = Pool { kinds: &kinds, warnings: &inventory.warnings, previous, name, stand_ins, exclusive: false };

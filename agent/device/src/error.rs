@@ -2,8 +2,6 @@
 
 use std::path::PathBuf;
 
-use hoist_toolbox::Collect;
-
 /// A device operation that failed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
@@ -73,5 +71,5 @@ fn in_brackets(text: &str) -> String {
 }
 
 fn listed(paths: &[PathBuf]) -> String {
-    paths.iter().map(|path| path.display().to_string()).collect_vec().join(" and ")
+    paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" and ")
 }

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use hoist_choice::Share;
 use hoist_proto::spec::DeviceRequest;
-use hoist_toolbox::Collect;
 
 use crate::cdi::{self, Edits, Mount};
 use crate::inventory::{Device, Inventory, Kind, Source};
@@ -47,7 +46,7 @@ pub(crate) fn grant(
             .zip(shares)
             .filter(|(one, _)| one.kind == kind.name)
             .filter_map(|(one, share)| Some((kind.devices.iter().find(|device| device.name == one.name)?, one, share)))
-            .collect_vec();
+            .collect();
         let Some((first, ..)) = given.first() else { continue };
         let edits = &mut grant.edits;
         let mut draws = false;
@@ -85,7 +84,7 @@ pub(crate) fn grant(
                 edits.extend(mps(kind, share)?);
             }
         }
-        let names: Vec<&str> = given.iter().map(|(device, ..)| device.name.as_str()).collect_vec();
+        let names: Vec<&str> = given.iter().map(|(device, ..)| device.name.as_str()).collect();
         match kind.source {
             Source::Nvidia => edits.env.push(format!("NVIDIA_VISIBLE_DEVICES={}", names.join(","))),
             // dockerd passes generic resources to tasks in the same variable.
@@ -102,7 +101,7 @@ pub(crate) fn grant(
 /// Keeps the first item with each key.
 fn once<T>(list: Vec<T>, key: impl Fn(&T) -> String) -> Vec<T> {
     let mut seen = std::collections::HashSet::new();
-    list.into_iter().filter(|one| seen.insert(key(one))).collect_vec()
+    list.into_iter().filter(|one| seen.insert(key(one))).collect()
 }
 
 fn numbered(device: &Device, index: usize) -> Edits {
@@ -124,7 +123,7 @@ fn variable(kind: &str) -> String {
 fn capabilities(requests: &[DeviceRequest], env: &[String]) -> Result<Vec<String>> {
     const VARIABLE: &str = "NVIDIA_DRIVER_CAPABILITIES";
     let asked = requests.iter().flat_map(|request| request.capabilities.iter().flatten());
-    let asked: Vec<String> = asked.filter(|name| CAPABILITIES.contains(&name.as_str())).cloned().collect_vec();
+    let asked: Vec<String> = asked.filter(|name| CAPABILITIES.contains(&name.as_str())).cloned().collect();
     if !asked.is_empty() {
         return Ok(asked);
     }
@@ -140,7 +139,7 @@ fn capabilities(requests: &[DeviceRequest], env: &[String]) -> Result<Vec<String
     if words().any(|word| word == "all") {
         return Ok(CAPABILITIES.map(str::to_owned).to_vec());
     }
-    Ok(words().map(str::to_owned).collect_vec())
+    Ok(words().map(str::to_owned).collect())
 }
 
 /// Returns the edits for NVIDIA's multi-process service on the host, which lets processes share a GPU and enforces

@@ -6,8 +6,6 @@
 
 use std::cmp::Ordering;
 
-use hoist_toolbox::{Collect, Order};
-
 const MAGIC: &[u8] = b"glibc-ld.so.cache1.1";
 /// Files from glibc before 2.32 begin with an older format.
 const OLD_MAGIC: &[u8] = b"ld.so-1.7.0";
@@ -103,7 +101,7 @@ impl LoaderCache {
             self.entries.push(Entry { name, path: library.path.clone().into(), flags, os_version: 0, hwcap: 0 });
         }
         // The loader relies on this order when it searches. Entries with the same name and type keep their order.
-        self.entries.order_by(|one, other| compare(&other.name, &one.name).then_with(|| other.flags.cmp(&one.flags)));
+        self.entries.sort_by(|one, other| compare(&other.name, &one.name).then_with(|| other.flags.cmp(&one.flags)));
     }
 
     /// Returns the paths of all libraries.
@@ -134,7 +132,7 @@ impl LoaderCache {
             }
             entries.extend(entry.hwcap.to_le_bytes());
         }
-        let hwcaps: Vec<u32> = self.hwcaps.iter().map(|name| add(name)).collect_vec();
+        let hwcaps: Vec<u32> = self.hwcaps.iter().map(|name| add(name)).collect();
         let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let extension = if hwcaps.is_empty() { 0 } else { (begin + strings.len()).next_multiple_of(4) };
         let mut file = MAGIC.to_vec();

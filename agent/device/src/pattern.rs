@@ -1,7 +1,5 @@
 //! Finds devices by a pattern: a kind, one or all devices of a kind, or a class that specifications define.
 
-use hoist_toolbox::Collect;
-
 use crate::Devices;
 use crate::inventory::{Device, Inventory, Kind, Source};
 
@@ -34,7 +32,7 @@ impl Devices {
                 .kinds
                 .iter()
                 .flat_map(|kind| kind.devices.iter().map(|device| format!("{}={}", kind.name, device.short())))
-                .collect_vec();
+                .collect();
             let there = if there.is_empty() { "none".to_owned() } else { there.join(", ") };
             let problems: String = inventory.warnings.iter().map(|warning| format!("; {warning}")).collect();
             format!("there are {there}{problems}")
@@ -51,12 +49,12 @@ fn named(inventory: &Inventory, pattern: &str) -> Option<Named> {
     let found: Vec<(&Kind, &Device, String)> = match pattern.split_once('=') {
         Some((kind, "*")) => {
             let kind = of_kind(kind)?;
-            kind.devices.iter().map(|device| (kind, device, device.name.clone())).collect_vec()
+            kind.devices.iter().map(|device| (kind, device, device.name.clone())).collect()
         }
         // NVIDIA's guides use this name, which its specifications define. Without one, it has the same meaning.
         Some((kind, "all")) if of_kind(kind).is_some_and(has_all) => {
             let kind = of_kind(kind)?;
-            kind.devices.iter().map(|device| (kind, device, "all".to_owned())).collect_vec()
+            kind.devices.iter().map(|device| (kind, device, "all".to_owned())).collect()
         }
         Some((kind, name)) => {
             let kind = of_kind(kind)?;
@@ -64,26 +62,24 @@ fn named(inventory: &Inventory, pattern: &str) -> Option<Named> {
             vec![(kind, device, name.to_owned())]
         }
         None => match of_kind(pattern) {
-            Some(kind) => {
-                kind.devices.first().map(|device| (kind, device, device.name.clone())).into_iter().collect_vec()
-            }
+            Some(kind) => kind.devices.first().map(|device| (kind, device, device.name.clone())).into_iter().collect(),
             None => {
                 let all = inventory.kinds.iter().flat_map(|kind| kind.devices.iter().map(move |device| (kind, device)));
                 all.filter(|(_, device)| device.annotations.get(CLASS).is_some_and(|class| class == pattern))
                     .map(|(kind, device)| (kind, device, device.name.clone()))
-                    .collect_vec()
+                    .collect()
             }
         },
     };
     let allowed = |device: &Device| device.annotations.get(ALLOWED).is_some_and(|said| said == "true");
-    let mut names: Vec<String> = found.iter().map(|(kind, _, name)| format!("{}={name}", kind.name)).collect_vec();
+    let mut names: Vec<String> = found.iter().map(|(kind, _, name)| format!("{}={name}", kind.name)).collect();
     names.dedup();
     (!found.is_empty()).then(|| Named { names, allowed: found.iter().all(|(_, device, _)| allowed(device)) })
 }
 
 #[cfg(test)]
 mod tests {
-    use hoist_toolbox::SortedMap;
+    use std::collections::BTreeMap;
 
     use super::*;
     use crate::inventory::Group;
@@ -102,14 +98,14 @@ mod tests {
             groups,
             ..Kind::default()
         };
-        let all = SortedMap::from([("all".to_owned(), Group::default())]);
+        let all = BTreeMap::from([("all".to_owned(), Group::default())]);
         let foo = device("foo", &[(ALLOWED, "true")]);
         let bar = device("bar", &[(CLASS, "class1"), (ALLOWED, "true")]);
         let inventory = Inventory {
             kinds: vec![
-                kind("a.com/x", vec![foo, bar], SortedMap::new()),
+                kind("a.com/x", vec![foo, bar], BTreeMap::new()),
                 kind("b.com/y", vec![device("baz", &[(CLASS, "class1")])], all),
-                Kind { source: Source::Nvidia, ..kind("c.com/gpu", vec![device("0", &[])], SortedMap::new()) },
+                Kind { source: Source::Nvidia, ..kind("c.com/gpu", vec![device("0", &[])], BTreeMap::new()) },
             ],
             warnings: Vec::new(),
         };

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use hoist_image::{CommitOptions, ContainerConfig, Image};
 use hoist_proto::spec::ContainerSpec;
-use hoist_toolbox::Collect;
 
 use crate::inner::Inner;
 use crate::model::{Effective, Status};
@@ -60,7 +59,7 @@ fn image_config(effective: &Effective, spec: &ContainerSpec, image_env: &[String
     ContainerConfig {
         user: effective.user.clone(),
         exposed_ports: effective.exposed_ports.clone(),
-        env: env.cloned().collect_vec(),
+        env: env.cloned().collect(),
         entrypoint: list(&effective.entrypoint),
         cmd: list(&effective.command),
         volumes: effective.volumes.clone(),
@@ -79,7 +78,7 @@ fn image_config(effective: &Effective, spec: &ContainerSpec, image_env: &[String
 fn over(given: ContainerConfig, base: ContainerConfig) -> ContainerConfig {
     let text = |given: String, base: String| if given.is_empty() { base } else { given };
     let both = |mut given: Vec<String>, base: Vec<String>| {
-        let missing: Vec<String> = base.into_iter().filter(|one| !given.contains(one)).collect_vec();
+        let missing: Vec<String> = base.into_iter().filter(|one| !given.contains(one)).collect();
         given.extend(missing);
         given
     };

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use hoist_proto::spec::MountKind;
-use hoist_toolbox::Collect;
 use tokio::io::AsyncRead;
 
 use crate::container::Handle;
@@ -26,7 +25,7 @@ impl Inner {
             Some((mount.target.clone(), path, mount.read_only))
         });
         let pid = handle.cell().state.pid;
-        Place { name: name.to_owned(), id: handle.id.to_string(), pid, mounts: mounts.collect_vec() }
+        Place { name: name.to_owned(), id: handle.id.to_string(), pid, mounts: mounts.collect() }
     }
 
     pub(crate) async fn stat_path(&self, name: &str, path: &str) -> Result<PathStat> {

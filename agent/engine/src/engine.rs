@@ -4,6 +4,7 @@ mod build;
 mod exec;
 mod files;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -13,11 +14,7 @@ use hoist_network::Networks;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, DeviceKind, DeviceUse};
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
-use hoist_toolbox::{
-    Collect,
-    task::{self, Tracked},
-};
-use hoist_toolbox::{SortedMap, blocking};
+use hoist_toolbox::blocking;
 use hoist_volume::Volumes;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -69,7 +66,7 @@ impl Engine {
         });
         crate::build::sweep(&inner);
         recover(&inner).await?;
-        inner.tasks.start(inner.clone().write_late_states());
+        inner.tasks.spawn(inner.clone().write_late_states());
         let builder = crate::build::open(&inner).await?;
         Ok(Self { inner, builder })
     }
@@ -92,7 +89,7 @@ impl Engine {
         self.inner.tasks.wait().await;
         self.inner.secrets.close();
         let parent = self.inner.options.cgroup_parent.clone();
-        let removed = task::spawn_blocking(move || {
+        let removed = tokio::task::spawn_blocking(move || {
             if let Ok(parent) = CgroupPath::new(parent).and_then(|path| Cgroup::open(&path)) {
                 parent.delete_if_empty();
             }
@@ -154,8 +151,8 @@ impl Engine {
     /// counted.
     ///
     /// May wait for a driver.
-    pub fn device_counts(&self) -> SortedMap<String, u64> {
-        let mut counts = SortedMap::new();
+    pub fn device_counts(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
         for kind in self.devices().inventory().kinds.iter().filter(|kind| !kind.open) {
             let word = kind.name.rsplit('/').next().unwrap_or(&kind.name).to_owned();
             let usable = kind.devices.iter().filter(|device| device.set_aside.is_none() && !device.facts.by_name_only);
@@ -187,7 +184,7 @@ impl Engine {
             let record = self.inner.registry.find(&holder).ok()?.record();
             Some((record.effective.labels.get(known)?.clone(), used))
         };
-        uses.into_iter().filter_map(labelled).collect_vec()
+        uses.into_iter().filter_map(labelled).collect()
     }
 
     /// Connects to a port in a container. The port need not be published, and may be open on a loopback address only.

@@ -1,11 +1,11 @@
 //! Docker's events: published to all subscribers, with a short history.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hoist_proto::clock::{SharedClock, Timestamp};
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::json;
 use tokio::sync::broadcast;
 
 /// The number of past events kept for subscribers that use `since`.
@@ -32,7 +32,7 @@ pub struct Actor {
     /// Its id (a volume's or an image's name).
     pub id: String,
     /// `name`, `image`, labels, `exitCode`, …
-    pub attributes: SortedMap<String, String>,
+    pub attributes: BTreeMap<String, String>,
 }
 
 /// An event to publish: the kind of object, the action, and the object.

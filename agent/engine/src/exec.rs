@@ -6,7 +6,6 @@ use std::sync::Arc;
 use hoist_proto::id::ExecId;
 use hoist_proto::spec::Security;
 use hoist_runtime::supervisor::{Reply, Request};
-use hoist_toolbox::{Collect, task::Tracked};
 use tokio::io::unix::AsyncFd;
 
 use crate::container::{Exec, Handle};
@@ -60,7 +59,7 @@ impl Inner {
         self.publish(&handle, &format!("exec_start: {}", exec.spec.command.join(" ")), &attributes);
         let engine = self.clone();
         let channel = run.channel.clone();
-        self.tasks.start(async move {
+        self.tasks.spawn(async move {
             let code = tokio::select! {
                 code = exit_code(&channel) => code,
                 () = engine.closing.cancelled() => return,
@@ -164,7 +163,7 @@ impl Run {
         let record = engine.with_link_variables(&record).await.unwrap_or(record);
         let root = {
             let snapshot = engine.options.images.snapshot(handle.id.as_str()).await?;
-            Union::new(std::iter::once(snapshot.upper).chain(snapshot.lower).collect_vec())
+            Union::new(std::iter::once(snapshot.upper).chain(snapshot.lower).collect())
         };
         let user_text = spec.user.as_deref().filter(|user| !user.is_empty()).unwrap_or(&record.effective.user);
         let user = match &record.spec.run_as {
@@ -230,7 +229,7 @@ impl Run {
             ours[index] = Some(keep);
             theirs.push(give);
         }
-        let fds = theirs.iter().map(AsFd::as_fd).collect_vec();
+        let fds: Vec<_> = theirs.iter().map(AsFd::as_fd).collect();
         channel.say(&request, &fds).await?;
         drop(theirs);
         let (pid, _) = heard(&channel).await?;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use hoist_network::Endpoint;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::ContainerSpec;
-use hoist_toolbox::Order;
 
 use crate::container::Handle;
 use crate::inner::Inner;
@@ -55,7 +54,7 @@ impl Inner {
                 });
             }
         }
-        found.order_by(|a, b| (&a.holder_name, &a.alias).cmp(&(&b.holder_name, &b.alias)));
+        found.sort_by(|a, b| (&a.holder_name, &a.alias).cmp(&(&b.holder_name, &b.alias)));
         found
     }
 
@@ -137,7 +136,7 @@ fn describe(alias: &str, name: &str, address: IpAddr, other: &Record) -> Vec<Str
         .filter_map(|(port, protocol)| Some((port.parse().ok()?, protocol)))
         .collect();
     // The lowest port is the default, TCP before UDP.
-    ports.order_by_key(|(port, protocol)| (*protocol != "tcp", *port));
+    ports.sort_by_key(|(port, protocol)| (*protocol != "tcp", *port));
     let mut variables = Vec::new();
     if let Some((port, protocol)) = ports.first() {
         variables.push(format!("{prefix}_PORT={protocol}://{address}:{port}"));

@@ -1,13 +1,15 @@
 //! Converts log drivers and their options to settings for the supervisor, which writes and forwards the lines.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use hoist_proto::spec::Logging;
 use hoist_proto::unit;
 use hoist_runtime::supervisor::{
     JournaldSettings, LogSettings, SendSettings, SendTarget, SyslogAddress, SyslogFormat, SyslogSettings, SyslogTls,
 };
-use hoist_toolbox::{Collect, Order, SortedMap};
 
 use crate::record::Record;
 use crate::{EngineError, Result};
@@ -125,7 +127,7 @@ pub(crate) fn details(record: &Record) -> Result<Vec<(String, String)>> {
     if !options.tag.is_empty() {
         found.push(("tag".into(), tag::expand(&options.tag, record)?));
     }
-    found.order();
+    found.sort();
     Ok(found)
 }
 
@@ -163,15 +165,15 @@ impl Details {
     fn of(&self, record: &Record) -> Result<Vec<(String, String)>> {
         let labels = record.effective.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let env = record.effective.env.iter().filter_map(|line| line.split_once('='));
-        let mut found = SortedMap::new();
+        let mut found = BTreeMap::new();
         pick(&mut found, labels, &self.labels, self.labels_regex.as_deref(), "labels-regex")?;
         pick(&mut found, env, &self.env, self.env_regex.as_deref(), "env-regex")?;
-        Ok(found.into_iter().collect_vec())
+        Ok(found.into_iter().collect())
     }
 }
 
 fn pick<'a>(
-    found: &mut SortedMap<String, String>,
+    found: &mut BTreeMap<String, String>,
     all: impl Iterator<Item = (&'a str, &'a str)>,
     names: &[String],
     regex: Option<&str>,
@@ -305,7 +307,7 @@ impl Options {
 }
 
 fn words(text: &str) -> Vec<String> {
-    text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect_vec()
+    text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
 fn boolean(text: &str) -> Result<bool, String> {

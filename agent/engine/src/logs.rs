@@ -12,8 +12,7 @@ use std::sync::Arc;
 use flate2::read::GzDecoder;
 use hoist_proto::clock::Timestamp;
 use hoist_runtime::supervisor::{Request, cut_mark};
-use hoist_toolbox::task::Tracked;
-use hoist_toolbox::{DeserializeFields, blocking};
+use hoist_toolbox::blocking;
 use rustix::fs::{Mode, OFlags};
 use serde::Deserialize;
 use tokio::sync::mpsc;
@@ -49,7 +48,7 @@ impl Inner {
         let (sender, receiver) = mpsc::channel(BATCH);
         let closing = self.closing.clone();
         let is_cut = options.tail.is_none() && options.since.is_none() && cut_mark(&path).exists();
-        self.tasks.start(async move {
+        self.tasks.spawn(async move {
             let work = follow(path, options, watch, &sender);
             tokio::select! {
                 result = work => if let Err(error) = result {
@@ -368,7 +367,7 @@ fn last_lines(file: &mut File, count: usize) -> io::Result<(usize, u64)> {
 
 /// Finds the next line with a time that begins within `room` bytes; returns its distance and its time.
 fn next_time(reader: &mut impl BufRead, room: u64) -> io::Result<Option<(u64, Timestamp)>> {
-    #[derive(DeserializeFields)]
+    #[derive(Deserialize)]
     struct Stamp {
         time: Timestamp,
     }

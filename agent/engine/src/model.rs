@@ -1,5 +1,6 @@
 //! The engine's data types: information about containers, and options that are not part of their spec.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,7 +8,6 @@ use hoist_proto::clock::Timestamp;
 use hoist_proto::id::{ContainerId, ExecId};
 use hoist_proto::spec::{ContainerSpec, Healthcheck, MountKind, PublishedPort, Resources, RestartPolicy};
 pub use hoist_runtime::launch::TerminalSize;
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
 use serde::{Deserialize, Serialize};
 
 /// The result of [`Engine::create`](crate::Engine::create).
@@ -57,7 +57,7 @@ impl Status {
 }
 
 /// A container's state.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct State {
     pub status: Status,
@@ -85,7 +85,7 @@ pub struct State {
 }
 
 /// The results of a health check.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Health {
     pub status: HealthStatus,
@@ -116,7 +116,7 @@ impl HealthStatus {
 }
 
 /// One run of a health check.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HealthResult {
     pub start: Timestamp,
     pub end: Timestamp,
@@ -127,7 +127,7 @@ pub struct HealthResult {
 }
 
 /// The settings that actually apply: the spec combined with the image.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Effective {
     pub entrypoint: Vec<String>,
@@ -140,7 +140,7 @@ pub struct Effective {
     pub working_dir: String,
     pub user: String,
     pub hostname: String,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// `port/protocol`.
     pub exposed_ports: Vec<String>,
     /// Paths for which the image declares volumes.
@@ -163,7 +163,7 @@ impl Effective {
 }
 
 /// A mount as it was actually set up.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MountPoint {
     pub kind: MountKind,
@@ -208,7 +208,7 @@ pub struct Container {
 }
 
 /// A container's SELinux labels; one that it does not have is empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SelinuxLabels {
     pub process: String,
     /// The label of its files.
@@ -218,7 +218,7 @@ pub struct SelinuxLabels {
 impl Container {
     /// Returns the entrypoint followed by the command.
     pub fn argv(&self) -> Vec<String> {
-        self.effective.entrypoint.iter().chain(&self.effective.command).cloned().collect_vec()
+        self.effective.entrypoint.iter().chain(&self.effective.command).cloned().collect()
     }
 }
 
@@ -347,7 +347,7 @@ pub struct Stats {
     /// Memory of the whole machine in bytes, which is the limit for containers without one.
     pub machine_memory: u64,
     /// Traffic by interface, under its name in the container.
-    pub networks: SortedMap<String, NetworkStats>,
+    pub networks: BTreeMap<String, NetworkStats>,
 }
 
 /// Traffic of an interface, from the container's side.

@@ -7,7 +7,6 @@ use hoist_network::Connections;
 use hoist_proto::{id::ExecId, spec::NetworkMode};
 use hoist_runtime::cgroup::{Cgroup, CgroupError, CgroupPath};
 use hoist_toolbox::blocking;
-use hoist_toolbox::{Collect, Order};
 
 use crate::container::Handle;
 use crate::inner::Inner;
@@ -83,14 +82,14 @@ impl Inner {
                 listed.push((handle, seen));
             }
         }
-        listed.order_by(|(a, one), (b, two)| two.record.created.cmp(&one.record.created).then_with(|| a.id.cmp(&b.id)));
+        listed.sort_by(|(a, one), (b, two)| two.record.created.cmp(&one.record.created).then_with(|| a.id.cmp(&b.id)));
         let running = listed.iter().filter(|(_, seen)| seen.state.status.is_up());
-        let mut connections = self.connections(running.map(|(handle, _)| handle.id.to_string()).collect_vec()).await;
+        let mut connections = self.connections(running.map(|(handle, _)| handle.id.to_string()).collect()).await;
         let describe = |(handle, seen): (Arc<Handle>, Seen)| {
             let connections = connections.remove(handle.id.as_str()).unwrap_or_default();
             summary(self.describe(&handle, seen, connections))
         };
-        listed.into_iter().map(describe).collect_vec()
+        listed.into_iter().map(describe).collect()
     }
 
     pub(crate) async fn wait(&self, name: &str, condition: WaitCondition) -> Result<WaitResult> {

@@ -1,9 +1,11 @@
 //! The OCI runtimes that containers can request by name: Hoist's own, those in the settings, and installed ones.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use hoist_runtime::supervisor::OtherRuntime;
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::{EngineError, Result};
 
@@ -32,7 +34,7 @@ pub struct OciRuntime {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Runtimes {
     /// The runtimes from the settings, by name.
-    pub others: SortedMap<String, OciRuntime>,
+    pub others: BTreeMap<String, OciRuntime>,
     /// The runtime of containers that name none; `None` is Hoist's own.
     pub default: Option<String>,
 }
@@ -65,12 +67,12 @@ impl Runtimes {
 
     /// Returns all runtimes that can be requested now, with their programs and arguments.
     #[must_use]
-    pub fn list(&self) -> SortedMap<String, OciRuntime> {
+    pub fn list(&self) -> BTreeMap<String, OciRuntime> {
         let installed = USUAL.into_iter().filter_map(|name| {
             let path = look_for(Path::new(name))?;
             Some((name.to_owned(), OciRuntime { path, args: Vec::new() }))
         });
-        let mut all: SortedMap<String, OciRuntime> = installed.collect();
+        let mut all: BTreeMap<String, OciRuntime> = installed.collect();
         let own = OciRuntime { path: OWN.into(), args: vec!["oci".into()] };
         if ["/proc/driver/nvidia/version", "/dev/dxg"].iter().any(|path| Path::new(path).exists()) {
             all.insert(NVIDIA.into(), own.clone());
@@ -95,7 +97,7 @@ impl Runtimes {
         }
         let usual = || USUAL.contains(&name).then(|| OciRuntime { path: name.into(), args: Vec::new() });
         let Some(other) = known.or_else(usual) else {
-            let names = self.list().into_keys().collect_vec().join(", ");
+            let names = self.list().into_keys().collect::<Vec<_>>().join(", ");
             return Err(EngineError::InvalidParameter(format!(
                 "unknown or invalid runtime name: {name} (this daemon knows {names})"
             )));

@@ -1,12 +1,12 @@
 //! Cluster networks, for containers that the cluster does not manage itself.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
 use futures_util::future::BoxFuture;
-use hoist_toolbox::SortedMap;
 
 /// A provider of networks that span machines, implemented by the node's agent.
 pub trait WideNetworks: fmt::Debug + Send + Sync {
@@ -28,7 +28,7 @@ pub struct Joining {
     /// The network's name.
     pub network: String,
     pub container: String,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// The names under which other containers find it there.
     pub names: Vec<String>,
     pub ipv4: Option<Ipv4Addr>,

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::{Collect, ids::Ids};
+use hoist_toolbox::ids::Ids;
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::mount::{MountFlags, MountPropagationFlags, OpenTreeFlags};
 use rustix::thread::UnshareFlags;
@@ -74,7 +74,7 @@ fn options(merge: &Merge<'_>) -> io::Result<(CString, PathBuf)> {
             }
         }
     };
-    put("lowerdir", &merge.lower.iter().map(PathBuf::as_path).collect_vec());
+    put("lowerdir", &merge.lower.iter().map(PathBuf::as_path).collect::<Vec<_>>());
     if let Some((upper, work)) = merge.upper {
         put("upperdir", &[upper]);
         put("workdir", &[work]);

@@ -3,8 +3,6 @@
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 
-use hoist_toolbox::Collect;
-
 use crate::model::DnsConfig;
 
 /// The address of a container's name server, inside the container's namespace.
@@ -33,7 +31,7 @@ impl ResolvConf {
                     let address = words.next().map(|w| w.split('%').next().unwrap_or(w));
                     conf.servers.extend(address.and_then(|w| w.parse::<IpAddr>().ok()));
                 }
-                Some("search" | "domain") => conf.search = words.map(str::to_owned).collect_vec(),
+                Some("search" | "domain") => conf.search = words.map(str::to_owned).collect(),
                 Some("options") => conf.options.extend(words.map(str::to_owned)),
                 _ => {}
             }
@@ -59,7 +57,7 @@ pub fn resolv_conf(host: &str, dns: &DnsConfig, embedded: bool) -> String {
         let _ = writeln!(text, "nameserver {server}");
     }
     let search = if dns.search.is_empty() { &host.search } else { &dns.search };
-    let search: Vec<&str> = search.iter().map(String::as_str).filter(|d| *d != ".").collect_vec();
+    let search: Vec<&str> = search.iter().map(String::as_str).filter(|d| *d != ".").collect();
     if !search.is_empty() {
         let _ = writeln!(text, "search {}", search.join(" "));
     }

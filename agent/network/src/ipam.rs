@@ -1,9 +1,11 @@
 //! Address management without side effects: chooses the subnets of networks and the addresses of their containers.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv6Addr},
+};
 
 use hoist_proto::spec::{IpamPool, NetworkSpec};
-use hoist_toolbox::{Collect, Order, SortedMap};
 
 use crate::error::Error;
 use crate::ident::fnv;
@@ -24,8 +26,8 @@ impl Taken {
     /// Returns the first subnet of a pool that overlaps no other, with one sort and one pass, however full the pool is.
     fn first_free(&self, pool: &Pool) -> Option<Subnet> {
         let all = self.networks.iter().chain(&self.routes).map(|(subnet, _)| *subnet);
-        let mut others: Vec<Subnet> = all.filter(|subnet| subnet.overlaps(pool.base)).collect_vec();
-        others.order();
+        let mut others: Vec<Subnet> = all.filter(|subnet| subnet.overlaps(pool.base)).collect();
+        others.sort();
         let mut free = pool.base.parts(pool.size).next()?;
         for other in others {
             if other.base() > free.last() {
@@ -158,7 +160,7 @@ pub(crate) struct Addresses {
     network: String,
     subnet: Subnet,
     range: Subnet,
-    held: SortedMap<IpAddr, String>,
+    held: BTreeMap<IpAddr, String>,
     /// No address of the range below this offset is free.
     lowest: u128,
 }
@@ -167,7 +169,7 @@ impl Addresses {
     /// Starts with all addresses free except the gateway and the auxiliary addresses.
     pub(crate) fn new(network: &str, own: &NetworkSubnet) -> Self {
         let NetworkSubnet { subnet, ip_range, gateway, aux_addresses } = own;
-        let mut held: SortedMap<_, _> =
+        let mut held: BTreeMap<_, _> =
             aux_addresses.iter().map(|(name, a)| (*a, format!("auxiliary address {name}"))).collect();
         held.insert(*gateway, "the gateway".to_owned());
         Self { network: network.to_owned(), subnet: *subnet, range: ip_range.unwrap_or(*subnet), held, lowest: 0 }

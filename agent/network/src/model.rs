@@ -1,18 +1,18 @@
 //! The types in requests to [`Networks`](crate::Networks), and in its responses.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use hoist_proto::spec::{self, IpamPool, NetworkSpec, PortSpec, PublishedPort};
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::key::NodeKey;
 use crate::mac::MacAddress;
 use crate::subnet::Subnet;
 
 /// An existing network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
     /// 64 hexadecimal digits.
     pub id: String,
@@ -36,7 +36,7 @@ pub struct Network {
 }
 
 /// A subnet of an existing network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkSubnet {
     pub subnet: Subnet,
     /// The range from which containers get their addresses, unless they request a specific one.
@@ -46,7 +46,7 @@ pub struct NetworkSubnet {
     pub gateway: IpAddr,
     /// Addresses that containers never get, by name.
     #[serde(default)]
-    pub aux_addresses: SortedMap<String, IpAddr>,
+    pub aux_addresses: BTreeMap<String, IpAddr>,
 }
 
 impl From<&NetworkSubnet> for IpamPool {
@@ -61,7 +61,7 @@ impl From<&NetworkSubnet> for IpamPool {
 }
 
 /// This machine's part of a network that spans machines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overlay {
     /// The network's VXLAN identifier, 24 bits; the same on all machines.
     pub vni: u32,
@@ -76,7 +76,7 @@ pub struct Overlay {
 }
 
 /// A container on another machine that is connected to a network that spans machines.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// Unique within its network.
     pub id: String,
@@ -114,7 +114,7 @@ impl Network {
         if self.spec.config_only {
             self.spec.ipam.pools.clone()
         } else {
-            self.subnets.iter().map(IpamPool::from).collect_vec()
+            self.subnets.iter().map(IpamPool::from).collect()
         }
     }
 
@@ -163,7 +163,7 @@ pub struct Connections {
 }
 
 /// A request to connect a container to a network.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConnectRequest {
     /// Name, id or unambiguous prefix of an id.
@@ -180,12 +180,12 @@ pub struct ConnectRequest {
     /// then returned in rotation.
     pub aliases: Vec<String>,
     /// Names that only this container can look up on the network, each with the other container's name there.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub links: SortedMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub links: BTreeMap<String, String>,
     /// The container's own names (name, short id, host name).
     pub names: Vec<String>,
     /// Driver options for this endpoint; unknown ones are rejected.
-    pub driver_opts: SortedMap<String, String>,
+    pub driver_opts: BTreeMap<String, String>,
     /// The network with the highest value provides the default route; with equal values, the first by name.
     pub gw_priority: i64,
     /// Networks with higher values are connected first, which determines `eth0`, `eth1`, ….
@@ -195,7 +195,7 @@ pub struct ConnectRequest {
 }
 
 /// A container's connection to one network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     /// 64 hexadecimal digits.
     pub id: String,
@@ -248,7 +248,7 @@ pub struct Attached {
 }
 
 /// `dns`, `dns_search` and `dns_opt` of a container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DnsConfig {
     /// Name servers to use instead of the host's. They are contacted from inside the container's namespace.

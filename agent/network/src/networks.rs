@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use hoist_proto::spec::{NetworkSpec, PortSpec, PublishedPort, VirtualService};
 use hoist_toolbox::blocking;
-use hoist_toolbox::task;
-use hoist_toolbox::{Collect, Order};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::core::Core;
@@ -120,7 +118,7 @@ impl Networks {
             |source| Error::Netlink { action: "open the way out of the user's network namespace".into(), source };
         let uplink = core.take_uplink().map(Uplink::start).transpose().map_err(failed)?;
         let core = Arc::new(Mutex::new(core));
-        let keeper = task::spawn(keep(Arc::downgrade(&core), place.clone(), notes));
+        let keeper = tokio::spawn(keep(Arc::downgrade(&core), place.clone(), notes));
         Ok(Self { core, turn: Arc::default(), place, _keeper: Arc::new(Keeper(keeper.abort_handle(), uplink)) })
     }
 
@@ -249,8 +247,8 @@ impl Networks {
         let id = network_id.to_owned();
         self.ask(move |core| {
             let all = core.records().flat_map(|r| &r.endpoints).filter(|e| e.network == id);
-            let mut all: Vec<Endpoint> = all.cloned().collect_vec();
-            all.order_by(|a, b| a.container.cmp(&b.container));
+            let mut all: Vec<Endpoint> = all.cloned().collect();
+            all.sort_by(|a, b| a.container.cmp(&b.container));
             all
         })
         .await
@@ -275,7 +273,7 @@ impl Networks {
                 sandbox: core.sandbox(container).ok().map(|sandbox| sandbox.path),
             }
         };
-        self.ask(move |core| containers.iter().map(|container| of(core, container)).collect_vec()).await
+        self.ask(move |core| containers.iter().map(|container| of(core, container)).collect()).await
     }
 
     /// Sets up a container's sandbox, networks, ports and name service in one call; if a step fails, everything is

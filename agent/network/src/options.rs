@@ -1,9 +1,8 @@
 //! The settings of a daemon's networks.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-
-use hoist_toolbox::SortedMap;
 
 use crate::port_range::PortRange;
 use crate::subnet::Subnet;
@@ -32,9 +31,9 @@ pub struct Options {
     /// Whether the default network has IPv6, even if no IPv6 subnet is set.
     pub default_ipv6: bool,
     /// Driver options of the default network.
-    pub default_options: SortedMap<String, String>,
+    pub default_options: BTreeMap<String, String>,
     /// The default options of new networks, by driver.
-    pub network_options: SortedMap<String, SortedMap<String, String>>,
+    pub network_options: BTreeMap<String, BTreeMap<String, String>>,
     /// The ranges from which subnets are taken if none is requested.
     pub pools: Vec<Pool>,
     /// The default MTU of new networks; `None` is the kernel's default.
@@ -70,8 +69,8 @@ impl Options {
             default_ranges: Vec::new(),
             default_routers: Vec::new(),
             default_ipv6: false,
-            default_options: SortedMap::new(),
-            network_options: SortedMap::new(),
+            default_options: BTreeMap::new(),
+            network_options: BTreeMap::new(),
             pools: Pool::defaults(),
             mtu: None,
             ports: None,

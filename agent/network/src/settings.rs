@@ -1,9 +1,8 @@
 //! Parses the driver options of networks and endpoints.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use hoist_proto::spec::{ENCRYPTED, NetworkSpec};
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::error::Error;
 
@@ -93,7 +92,7 @@ pub(crate) struct EndpointSettings {
 }
 
 impl EndpointSettings {
-    pub(crate) fn parse(options: &SortedMap<String, String>) -> Result<Self, Error> {
+    pub(crate) fn parse(options: &BTreeMap<String, String>) -> Result<Self, Error> {
         let mut settings = Self::default();
         for (option, value) in options {
             let wrong = |reason: &str| Error::DriverOption {
@@ -109,7 +108,7 @@ impl EndpointSettings {
                 "com.docker.network.endpoint.sysctls" => {
                     for assignment in value.split(',').filter(|a| !a.is_empty()) {
                         let (name, to) = assignment.split_once('=').ok_or_else(|| wrong("expected name=value"))?;
-                        let parts: Vec<&str> = name.split('.').collect_vec();
+                        let parts: Vec<&str> = name.split('.').collect();
                         // Only settings of this interface are allowed, because others belong to the container.
                         let of_interface = matches!(parts[..],
                             ["net", "ipv4" | "ipv6" | "mpls", "conf" | "neigh" | "input", "IFNAME", ref rest @ ..]
@@ -188,7 +187,7 @@ mod tests {
     #[test]
     fn sysctls_stay_with_the_interface() {
         let parse = |value: &str| {
-            EndpointSettings::parse(&SortedMap::from([("com.docker.network.endpoint.sysctls".into(), value.into())]))
+            EndpointSettings::parse(&BTreeMap::from([("com.docker.network.endpoint.sysctls".into(), value.into())]))
         };
         assert_eq!(
             parse("net.ipv4.conf.IFNAME.log_martians=1").unwrap().sysctls,

@@ -11,7 +11,6 @@ use fs_err as fs;
 use hoist_proto::spec::PublishedPort;
 use hoist_toolbox::Replace;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, DeserializeFields, Order};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -31,7 +30,7 @@ struct Versioned<T> {
 }
 
 /// A container's network state.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) container: String,
     /// Whether it has a network namespace; a container on the host's network has none.
@@ -75,7 +74,7 @@ impl Store {
 
     /// Returns the containers that have a pinned namespace, or another file in its place.
     pub(crate) fn namespaces(&self) -> Result<Vec<String>, Error> {
-        Ok(names(&self.namespaces).map_err(Error::State)?.collect_vec())
+        Ok(names(&self.namespaces).map_err(Error::State)?.collect())
     }
 
     pub(crate) fn save_network(&self, network: &Network) -> Result<(), Error> {
@@ -192,7 +191,7 @@ fn names(directory: &Path) -> io::Result<impl Iterator<Item = String>> {
     for entry in fs::read_dir(directory)? {
         all.extend(entry?.file_name().into_string().ok());
     }
-    all.order();
+    all.sort();
     Ok(all.into_iter())
 }
 

@@ -5,13 +5,14 @@
 
 mod support;
 
+use std::collections::BTreeMap;
+
 use hoist_network::{AttachRequest, IpamPool, NetworkSpec, Options};
-use hoist_toolbox::SortedMap;
 use support::{Inside, connect, ip, machine, on, port};
 
 fn wired(name: &str, parent: &str, mode: &str, subnet: &str) -> NetworkSpec {
     let mut spec = NetworkSpec { name: name.into(), driver: "macvlan".into(), ..NetworkSpec::default() };
-    spec.options = SortedMap::from([("macvlan_mode".into(), mode.into())]);
+    spec.options = BTreeMap::from([("macvlan_mode".into(), mode.into())]);
     if !parent.is_empty() {
         spec.options.insert("parent".into(), parent.into());
     }
@@ -212,10 +213,10 @@ fn the_default_network_follows_the_settings() {
             default_subnets: vec!["10.80.0.0/16".parse().unwrap()],
             default_ranges: vec!["10.80.5.0/24".parse().unwrap()],
             default_routers: vec!["10.80.9.9".parse().unwrap()],
-            default_options: SortedMap::from([("com.docker.network.bridge.enable_icc".into(), "false".into())]),
-            network_options: SortedMap::from([(
+            default_options: BTreeMap::from([("com.docker.network.bridge.enable_icc".into(), "false".into())]),
+            network_options: BTreeMap::from([(
                 "bridge".into(),
-                SortedMap::from([("com.docker.network.driver.mtu".into(), "1300".into())]),
+                BTreeMap::from([("com.docker.network.driver.mtu".into(), "1300".into())]),
             )]),
             ..machine.options()
         };

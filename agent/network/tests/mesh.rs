@@ -4,11 +4,12 @@
 
 mod support;
 
+use std::collections::BTreeSet;
+
 use hoist_network::{
     AttachRequest, ConnectRequest, IpamPool, MeshPort, NetworkSpec, Overlay, Peer, Protocol, VirtualService,
 };
 use hoist_proto::id::NetworkId;
-use hoist_toolbox::SortedSet;
 use support::other::{FAR, NEAR, Other};
 use support::{Inside, connect, machine, nft, run};
 
@@ -126,7 +127,7 @@ fn a_port_leads_to_tasks_of_every_machine_who_see_their_caller() {
         // Connections go to both tasks once both serve, and only to those that serve.
         networks.change_peers("ingress", vec![task("near", None, "10.255.0.10")], Vec::new()).await.unwrap();
         let answers = || {
-            let all: SortedSet<String> =
+            let all: BTreeSet<String> =
                 (0..40).map(|_| client.ask("203.0.113.1:8080").unwrap_or_else(|why| why)).collect();
             all.into_iter().collect::<Vec<_>>().join(" ")
         };
@@ -278,7 +279,7 @@ fn a_port_is_called_by_ipv6_and_the_caller_is_seen() {
         let own = with_ipv6(task("near", None, "10.255.0.10"), "fd55::10");
         networks.change_peers("ingress", vec![own.clone()], Vec::new()).await.unwrap();
         let answers = |to: &str| {
-            let all: SortedSet<String> = (0..40).map(|_| client.ask(to).unwrap_or_else(|why| why)).collect();
+            let all: BTreeSet<String> = (0..40).map(|_| client.ask(to).unwrap_or_else(|why| why)).collect();
             all.into_iter().collect::<Vec<_>>().join(" ")
         };
         assert_eq!(answers("[2001:db8:9::1]:8080"), "2001:db8:9::9 near");

@@ -4,8 +4,9 @@
 
 mod support;
 
+use std::collections::BTreeMap;
+
 use hoist_network::{AttachRequest, ConnectRequest, IpamPool, NetworkSpec, Options};
-use hoist_toolbox::SortedMap;
 use support::{Inside, connect, ip, machine, on, port};
 
 fn named(name: &str) -> NetworkSpec {
@@ -44,7 +45,7 @@ fn what_a_container_asks_for_it_gets() {
         let sysctls = "net.ipv4.conf.IFNAME.log_martians=1,net.ipv4.conf.IFNAME.rp_filter=2";
         let second = ConnectRequest {
             priority: 9,
-            driver_opts: SortedMap::from([("com.docker.network.endpoint.sysctls".into(), sysctls.into())]),
+            driver_opts: BTreeMap::from([("com.docker.network.endpoint.sysctls".into(), sysctls.into())]),
             ..connect("back", &["a"])
         };
         let request = AttachRequest { networks: vec![first, second], ..AttachRequest::default() };
@@ -182,7 +183,7 @@ fn what_cannot_be_is_refused_and_leaves_nothing() {
             with(ConnectRequest { ipv6: Some("fd00::1".parse().unwrap()), ..connect("app", &["x"]) }),
             with(ConnectRequest { interface_name: Some("lo".into()), ..connect("app", &["x"]) }),
             with(ConnectRequest {
-                driver_opts: SortedMap::from([("com.docker.network.endpoint.colour".into(), "red".into())]),
+                driver_opts: BTreeMap::from([("com.docker.network.endpoint.colour".into(), "red".into())]),
                 ..connect("app", &["x"])
             }),
             AttachRequest { networks: vec![connect("app", &[]), connect("app", &[])], ..AttachRequest::default() },
@@ -194,7 +195,7 @@ fn what_cannot_be_is_refused_and_leaves_nothing() {
             },
             // This fails in the kernel, after all other steps have succeeded.
             with(ConnectRequest {
-                driver_opts: SortedMap::from([(
+                driver_opts: BTreeMap::from([(
                     "com.docker.network.endpoint.sysctls".into(),
                     "net.ipv4.conf.IFNAME.nonsense=1".into(),
                 )]),

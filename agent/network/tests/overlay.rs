@@ -4,11 +4,10 @@
 
 mod support;
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use hoist_network::{AttachRequest, ConnectRequest, IpamPool, NetworkSpec, Overlay, Peer, Sandbox, VirtualService};
 use hoist_proto::id::NetworkId;
-use hoist_toolbox::SortedSet;
 use support::other::{FAR, NEAR, Other};
 use support::{Inside, connect, machine, run};
 
@@ -177,7 +176,7 @@ fn web() -> VirtualService {
 
 /// Connects this many times; returns who has responded.
 fn answers(inside: &Inside, address: &str) -> String {
-    let all: SortedSet<String> = (0..40).map(|_| inside.ask(address).unwrap_or_else(|why| why)).collect();
+    let all: BTreeSet<String> = (0..40).map(|_| inside.ask(address).unwrap_or_else(|why| why)).collect();
     all.into_iter().collect::<Vec<_>>().join(" ")
 }
 

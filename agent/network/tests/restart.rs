@@ -4,13 +4,15 @@
 
 mod support;
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use hoist_network::{AttachRequest, NetworkSpec};
-use hoist_toolbox::SortedSet;
 use support::{Inside, Machine, ask, connect, ip, machine, nft, on, port};
 
 /// Returns all links, addresses and rules of this namespace, except for prepared sandboxes.
@@ -44,7 +46,7 @@ fn a_bridge_that_somebody_removed_is_made_again() {
         let (networks, _inside) = spec(&machine).await;
         let before = ip("-o addr show type bridge");
         let names: Vec<&str> = before.lines().filter_map(|line| line.split_whitespace().nth(1)).collect();
-        for name in SortedSet::from_iter(names) {
+        for name in BTreeSet::from_iter(names) {
             ip(&format!("link delete {name}"));
         }
         assert_eq!(ip("-o addr show type bridge"), "");

@@ -9,7 +9,6 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 
-use hoist_toolbox::Collect;
 use rustix::fs::{CWD, MemfdFlags, Mode, OFlags, SealFlags, StatVfsMountFlags};
 
 use crate::sys::{self, MOUNT_ATTR_RDONLY, MountAttr};
@@ -68,14 +67,14 @@ pub(crate) fn reexec_sealed() -> io::Result<()> {
     let program = sealed_self()?;
     let c_string =
         |text: OsString| CString::new(text.into_vec()).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput));
-    let args = std::env::args_os().map(c_string).try_collect_vec()?;
+    let args = std::env::args_os().map(c_string).collect::<io::Result<Vec<_>>>()?;
     let env = std::env::vars_os()
         .map(|(mut key, value)| {
             key.push("=");
             key.push(value);
             c_string(key)
         })
-        .try_collect_vec()?;
+        .collect::<io::Result<Vec<_>>>()?;
     Err(sys::fexecve(program.as_fd(), &args, &env))
 }
 

@@ -8,7 +8,6 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use hoist_toolbox::Collect;
 use oci_spec::runtime::{Hook, Hooks, State};
 
 use crate::launch::LaunchError;
@@ -86,7 +85,7 @@ pub(crate) fn run(kind: &str, hooks: &[Hook], state: &State, env: Option<&[CStri
 pub(crate) fn run_poststop(hooks: &Hooks, state: &State) -> Vec<HookError> {
     let state = as_json(state);
     let hooks = hooks.poststop().iter().flatten().enumerate();
-    hooks.filter_map(|(index, hook)| run_one(("poststop", index), hook, &state, None).err()).collect_vec()
+    hooks.filter_map(|(index, hook)| run_one(("poststop", index), hook, &state, None).err()).collect()
 }
 
 fn as_json(state: &State) -> Vec<u8> {
@@ -101,8 +100,8 @@ fn run_one((kind, index): (&str, usize), hook: &Hook, state: &[u8], env: Option<
         command.arg0(name).args(args);
     }
     let named: Option<Vec<&[u8]>> = match hook.env() {
-        Some(own) => Some(own.iter().map(String::as_bytes).collect_vec()),
-        None => env.map(|env| env.iter().map(|variable| variable.to_bytes()).collect_vec()),
+        Some(own) => Some(own.iter().map(String::as_bytes).collect()),
+        None => env.map(|env| env.iter().map(|variable| variable.to_bytes()).collect()),
     };
     if let Some(variables) = named {
         command.env_clear();

@@ -2,10 +2,6 @@
 //!
 //! Only GNU's C library supports this; with another one, these functions do nothing.
 
-use std::time::Duration;
-
-use hoist_toolbox::Collect;
-
 /// Limits the number of the allocator's arenas: the daemon has many sleeping threads, and each arena holds on to the
 /// memory that was freed in it.
 pub fn few_arenas() {
@@ -25,68 +21,6 @@ pub fn give_back() {
     unsafe {
         libc::malloc_trim(0);
     }
-}
-
-/// Takes the program's own code and constants out of this process's memory, as far as they were only needed once, such
-/// as for its start. What is still needed comes back from the page cache when it is used.
-fn forget_code() {
-    let smaps = std::fs::read_to_string("/proc/self/smaps").unwrap_or_default();
-    for (start, length) in unchanged(&smaps, forget_code as *const () as usize) {
-        // SAFETY: a private mapping of a file that cannot be written and has no page of its own has the same contents
-        // after its pages were dropped. The program itself stays mapped as long as it runs, unlike a library, whose
-        // addresses could hold something else by now. Nobody makes it writable: only the loader does, before `main`.
-        unsafe {
-            libc::madvise(std::ptr::without_provenance_mut(start), length, libc::MADV_DONTNEED);
-        }
-    }
-}
-
-/// A mapping of this process, as `/proc/self/smaps` describes it.
-struct Mapping<'a> {
-    from: usize,
-    to: usize,
-    access: &'a str,
-    /// The device and the inode. For a mapping without a file, the inode is 0.
-    file: (&'a str, &'a str),
-    is_unchanged: bool,
-}
-
-/// Parses the mappings. Each begins with a line of its own, and lines with its figures follow.
-fn mappings(smaps: &str) -> Vec<Mapping<'_>> {
-    let mut found: Vec<Mapping<'_>> = Vec::new();
-    for line in smaps.lines() {
-        let words: Vec<&str> = line.split_whitespace().collect_vec();
-        match words.as_slice() {
-            ["Anonymous:", size, ..] => {
-                if let Some(last) = found.last_mut() {
-                    last.is_unchanged = *size == "0";
-                }
-            }
-            [range, access, _, device, inode, ..] => {
-                let number = |text| usize::from_str_radix(text, 16).ok();
-                let range = range.split_once('-').and_then(|(from, to)| Some((number(from)?, number(to)?)));
-                found.extend(range.map(|(from, to)| Mapping {
-                    from,
-                    to,
-                    access,
-                    file: (device, inode),
-                    is_unchanged: false,
-                }));
-            }
-            _ => {}
-        }
-    }
-    found
-}
-
-/// Returns the address and the length of each read-only mapping of the file that contains the address `inside`, if no
-/// page of the mapping was ever changed.
-fn unchanged(smaps: &str, inside: usize) -> Vec<(usize, usize)> {
-    let all = mappings(smaps);
-    let own = all.iter().find(|one| (one.from..one.to).contains(&inside)).map(|one| one.file);
-    let Some(own) = own.filter(|(_, inode)| *inode != "0") else { return Vec::new() };
-    let fits = |one: &&Mapping<'_>| one.file == own && one.is_unchanged && matches!(one.access, "r--p" | "r-xp");
-    all.iter().filter(fits).map(|one| (one.from, one.to - one.from)).collect_vec()
 }
 
 /// Returns how many freed bytes the allocator holds, including pages that were already returned to the kernel.
@@ -132,61 +66,6 @@ impl Freed {
     }
 }
 
-/// The decision when a process has come to rest after work, so that it can do without the code of that work.
-#[derive(Debug, Default)]
-pub struct Rest {
-    /// The processor time at the last look.
-    used: Duration,
-    /// The resident bytes at the first look after code was dropped: what the process needs at rest.
-    needed: Option<usize>,
-}
-
-impl Rest {
-    /// A process that has used less processor time between two looks is at rest.
-    const QUIET: Duration = Duration::from_millis(100);
-    /// Dropped code makes the next request some milliseconds slower, which only pays for this many bytes.
-    const WORTH: usize = 4 << 20;
-
-    /// Drops the code that the start has used.
-    #[must_use]
-    pub fn after_start() -> Self {
-        forget_code();
-        Self { used: processor_time(), needed: None }
-    }
-
-    /// Returns memory to the kernel if the process has grown and is at rest. Must be called regularly.
-    pub fn look(&mut self) {
-        if self.has_begun(processor_time(), resident()) {
-            give_back();
-            forget_code();
-        }
-    }
-
-    fn has_begun(&mut self, used: Duration, resident: usize) -> bool {
-        let is_quiet = used.saturating_sub(std::mem::replace(&mut self.used, used)) < Self::QUIET;
-        // If work came before the first look, the need at rest is not known yet.
-        let needed = *self.needed.get_or_insert(if is_quiet { resident } else { 0 });
-        let has_begun = is_quiet && resident > needed + Self::WORTH;
-        if has_begun {
-            self.needed = None;
-        }
-        has_begun
-    }
-}
-
-fn processor_time() -> Duration {
-    Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime)).unwrap_or_default()
-}
-
-/// Returns how many bytes of this process are in memory.
-fn resident() -> usize {
-    let sizes = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    // SAFETY: sysconf only returns a number.
-    let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(0);
-    let pages = sizes.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok());
-    pages.unwrap_or(0) * page
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -202,39 +81,6 @@ mod tests {
         // The memory was used and freed again.
         assert!(!freed.is_much(1 << 20));
         assert!(freed.is_much(MANY));
-    }
-
-    #[test]
-    fn code_is_dropped_once_when_work_is_over() {
-        let (mut rest, mut used) = (Rest::default(), Duration::ZERO);
-        let mut look = |milliseconds: u64, mebibytes: usize| {
-            used += Duration::from_millis(milliseconds);
-            rest.has_begun(used, mebibytes << 20)
-        };
-        // Idle, then busy.
-        assert_eq!([look(5, 12), look(5, 13), look(900, 60), look(900, 60)], [false; 4]);
-        // At rest again; what it takes back for its own needs stays.
-        assert_eq!([look(5, 40), look(5, 18), look(5, 19)], [true, false, false]);
-        // Work begins right after code was dropped.
-        assert_eq!([look(5, 30), look(900, 60), look(5, 60), look(5, 14)], [true, false, true, false]);
-        assert!(resident() > 0 && processor_time() > Duration::ZERO);
-    }
-
-    #[test]
-    fn only_what_never_changed_is_forgotten() {
-        let smaps = "00200000-00300000 r--p 00000000 fe:00 7 /bin/a b\nRss: 9 kB\nAnonymous:             0 kB\n\
-                     00300000-00400000 r-xp 00100000 fe:00 7 /bin/a b (deleted)\nAnonymous: 0 kB\n\
-                     00400000-00500000 r--p 00200000 fe:00 7 /bin/a b\nAnonymous: 4 kB\n\
-                     00500000-00600000 rw-p 00300000 fe:00 7 /bin/a b\nAnonymous: 0 kB\n\
-                     00600000-00700000 r-xp 00000000 fe:00 8 /lib/x.so\nAnonymous: 0 kB\n\
-                     7f000000-7f001000 r--p 00000000 00:00 0 [vvar]\nAnonymous: 0 kB\n";
-        assert_eq!(unchanged(smaps, 0x30_0010), [(0x20_0000, 0x10_0000), (0x30_0000, 0x10_0000)]);
-        assert_eq!(unchanged(smaps, 0x7f00_0000), []);
-        // The program goes on after that.
-        let own = std::fs::read_to_string("/proc/self/smaps").unwrap();
-        assert!(!unchanged(&own, forget_code as *const () as usize).is_empty());
-        forget_code();
-        assert_eq!(format!("{:?}", Freed { least: 7 }), "Freed { least: 7 }");
     }
 
     #[test]

@@ -9,7 +9,6 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use hoist_toolbox::Collect;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags};
 
@@ -76,7 +75,7 @@ pub(crate) fn verified_host() -> io::Result<OwnedFd> {
 /// Returns all processes that this one can see.
 pub(crate) fn processes() -> Vec<i32> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect_vec()
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
 /// Returns the processes in the pid namespace of `pid`.
@@ -84,7 +83,7 @@ pub(crate) fn processes() -> Vec<i32> {
 pub fn neighbours(pid: i32) -> Vec<i32> {
     let namespace = |pid: i32| std::fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
     let Some(own) = namespace(pid) else { return Vec::new() };
-    processes().into_iter().filter(|other| namespace(*other).as_ref() == Some(&own)).collect_vec()
+    processes().into_iter().filter(|other| namespace(*other).as_ref() == Some(&own)).collect()
 }
 
 /// Returns the path under `sys` of a sysctl. Dots are separators, unless the name contains slashes (then those are, and

@@ -1,6 +1,7 @@
 //! Connects containers that are not tasks to networks that span nodes: the cluster assigns their addresses too.
 
 use std::{
+    collections::BTreeSet,
     net::IpAddr,
     sync::{Mutex, PoisonError},
 };
@@ -14,8 +15,7 @@ use hoist_proto::{
         AttachRequest, DetachRequest, FindNetworkRequest, KeepAttachmentsRequest, dispatcher_client::DispatcherClient,
     },
 };
-use hoist_toolbox::{Collect, task};
-use hoist_toolbox::{SortedSet, json};
+use hoist_toolbox::json;
 use tonic::Status;
 
 use super::OnEngine;
@@ -26,7 +26,7 @@ use crate::Connection;
 pub(super) struct Attachments {
     session: Mutex<Option<(DispatcherClient<Connection>, String)>>,
     /// Containers that have addresses from the cluster.
-    containers: Mutex<SortedSet<String>>,
+    containers: Mutex<BTreeSet<String>>,
 }
 
 impl Attachments {
@@ -67,7 +67,7 @@ impl OnEngine {
     /// Reports the containers that still exist to the manager, so that it frees the addresses of the others.
     pub(super) async fn keep_attachments(&self) {
         let networks = self.inner.engine.networks();
-        let mut containers = SortedSet::new();
+        let mut containers = BTreeSet::new();
         for network in networks.list().await.into_iter().filter(|network| network.overlay.is_some()) {
             for endpoint in networks.endpoints(&network.id).await {
                 containers.insert(endpoint.container);
@@ -80,7 +80,7 @@ impl OnEngine {
             known.extend(containers);
             containers = known.clone();
         }
-        let request = KeepAttachmentsRequest { session_id, containers: containers.into_iter().collect_vec() };
+        let request = KeepAttachmentsRequest { session_id, containers: containers.into_iter().collect() };
         if let Err(error) = client.keep_attachments(request).await {
             tracing::warn!("cannot report the containers on networks that span nodes: {}", error.message());
         }
@@ -137,7 +137,7 @@ impl WideNetworks for OnEngine {
             self.inner.attachments.note(&asked.container);
             let answer = client.attach(request).await.map_err(told)?.into_inner();
             let addresses = answer.addresses.iter().map(|text| text.parse::<IpAddr>());
-            addresses.try_collect_vec().map_err(|error| format!("invalid address: {error}"))
+            addresses.collect::<Result<_, _>>().map_err(|error| format!("invalid address: {error}"))
         })
     }
 
@@ -149,7 +149,7 @@ impl WideNetworks for OnEngine {
         let Ok((mut client, session_id)) = self.inner.attachments.session() else { return };
         let network = network.unwrap_or_default().to_owned();
         let request = DetachRequest { session_id, container: container.to_owned(), network };
-        task::spawn(async move {
+        tokio::spawn(async move {
             if let Err(error) = client.detach(request).await {
                 tracing::debug!("cannot report that a container has left a network: {}", error.message());
             }

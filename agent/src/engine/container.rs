@@ -7,7 +7,7 @@ use hoist_proto::{
     label::TASK_SERVICE,
     spec::{Health, Task, TaskCheckpoint, TaskStatus},
 };
-use hoist_toolbox::{Collect, chain};
+use hoist_toolbox::chain;
 use tokio::sync::Notify;
 
 use super::{OnEngine, status};
@@ -126,5 +126,5 @@ impl OnEngine {
 /// Returns a container's anonymous volumes: where they are mounted, and their names.
 pub(super) fn anonymous(container: &hoist_engine::Container) -> Vec<(String, String)> {
     let mounts = container.mounts.iter().filter(|mount| mount.anonymous);
-    mounts.filter_map(|mount| Some((mount.target.clone(), mount.name.clone()?))).collect_vec()
+    mounts.filter_map(|mount| Some((mount.target.clone(), mount.name.clone()?))).collect()
 }

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use hoist_proto::spec::{ContainerSpec, DeviceMapping, DeviceRequest, Task, Ulimit};
-use hoist_toolbox::Collect;
 use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capabilities};
 
@@ -25,7 +24,7 @@ pub(super) fn bind(spec: &mut ContainerSpec, task: &Task) {
         *request = DeviceRequest {
             driver: Some(first.kind.clone()),
             count: None,
-            device_ids: given().map(|device| device.name.clone()).collect_vec(),
+            device_ids: given().map(|device| device.name.clone()).collect(),
             ..std::mem::take(request)
         };
     }
@@ -67,7 +66,7 @@ pub(super) fn are_of(container: &ContainerSpec, task: &Task) -> bool {
 }
 
 fn text(task: &Task) -> String {
-    let names: Vec<String> = task.devices.iter().map(|device| format!("{}={}", device.kind, device.name)).collect_vec();
+    let names: Vec<String> = task.devices.iter().map(|device| format!("{}={}", device.kind, device.name)).collect();
     names.join(",")
 }
 

@@ -1,12 +1,13 @@
 //! The labels that identify a task's container.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::{label, spec::Task};
-use hoist_toolbox::SortedMap;
 
 pub(super) const SPEC_HASH: &str = "hoist.spec-hash";
 
 /// Adds a task's own labels to those of its service: ours, and Compose's or Swarm's.
-pub(super) fn put(labels: &mut SortedMap<String, String>, task: &Task) {
+pub(super) fn put(labels: &mut BTreeMap<String, String>, task: &Task) {
     let mut put = |key: &str, value: String| drop(labels.insert(key.to_owned(), value));
     put(label::TASK_SERVICE, task.service.to_string());
     put("hoist.service.name", task.service_name.to_string());

@@ -40,7 +40,6 @@ use hoist_proto::{
     wire::dispatcher_client::DispatcherClient,
 };
 use hoist_toolbox::blocking;
-use hoist_toolbox::task;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -96,7 +95,7 @@ impl OnEngine {
     fn new(config: &AgentConfig, records: Records, progress: Progress) -> Self {
         let dir = config.data_root.join("agent");
         let (checkpoints, now) = (dir.join(CHECKPOINTS), config.clock.now());
-        task::spawn_blocking(move || checkpoint::forget_old(&checkpoints, now));
+        tokio::task::spawn_blocking(move || checkpoint::forget_old(&checkpoints, now));
         let inner = Inner {
             engine: config.engine.clone(),
             node: config.node.clone(),
@@ -173,7 +172,7 @@ impl Machine for OnEngine {
         description.tunnel_key = Some(engine.networks().node_key().await.to_string());
         let changes = engine.devices().changes();
         // In a blocking thread, because a driver that does not answer must not hold up other work.
-        match task::spawn_blocking(move || (engine.device_counts(), engine.describe_devices(TASK))).await {
+        match tokio::task::spawn_blocking(move || (engine.device_counts(), engine.describe_devices(TASK))).await {
             Ok((counts, devices)) => (description.generic_resources, description.devices) = (counts, devices),
             Err(error) => tracing::error!(%error, "cannot list the machine's devices"),
         }
@@ -193,7 +192,7 @@ impl Machine for OnEngine {
                 continue;
             }
             (changes, looked) = (now, Instant::now());
-            let described = task::spawn_blocking(move || engine.describe_devices(TASK)).await;
+            let described = tokio::task::spawn_blocking(move || engine.describe_devices(TASK)).await;
             if described.is_ok_and(|devices| devices != told) {
                 return;
             }
@@ -205,7 +204,7 @@ impl Machine for OnEngine {
         if !engine.devices().are_measured() {
             return Vec::new();
         }
-        match task::spawn_blocking(move || engine.device_uses(TASK)).await {
+        match tokio::task::spawn_blocking(move || engine.device_uses(TASK)).await {
             Ok(uses) if !uses.is_empty() => serde_json::to_vec(&uses).expect("numbers and texts can be written"),
             _ => Vec::new(),
         }

@@ -1,11 +1,13 @@
 //! The cluster's networks on this node: creates them when they are needed, and keeps their members up to date.
 
+use std::collections::BTreeMap;
+
 use hoist_network::{Networks, NodeKey, Peer};
 use hoist_proto::{
     id::{NetworkId, NodeId},
     spec::{ClusterNetwork, NetworkMember, VirtualService},
 };
-use hoist_toolbox::{Collect, SortedMap, chain};
+use hoist_toolbox::chain;
 
 use super::OnEngine;
 use crate::NetworkChanges;
@@ -32,7 +34,7 @@ impl OnEngine {
     pub(super) async fn fill_networks(&self) {
         let spanning: Vec<ClusterNetwork> = {
             let known = self.inner.records.known();
-            known.assigned.networks.values().filter(|network| network.spans_nodes()).cloned().collect_vec()
+            known.assigned.networks.values().filter(|network| network.spans_nodes()).cloned().collect()
         };
         // The mesh has the ports of the last daemon. If its records are lost, nothing would ever close them.
         let networks = self.inner.engine.networks();
@@ -98,13 +100,13 @@ fn peer(member: NetworkMember, own: &NodeId) -> Peer {
 async fn apply(
     networks: &Networks,
     own: &NodeId,
-    known: &SortedMap<NetworkId, ClusterNetwork>,
+    known: &BTreeMap<NetworkId, ClusterNetwork>,
     changes: NetworkChanges,
 ) {
     for (id, change) in changes.of {
         let Some(name) = known.get(&id).map(|record| record.spec.name.as_str()) else { continue };
         note(name, networks.change_services(name, change.services, change.services_gone).await);
-        let peers = change.come.into_iter().map(|member| peer(member, own)).collect_vec();
+        let peers = change.come.into_iter().map(|member| peer(member, own)).collect();
         note(name, networks.change_peers(name, peers, change.gone).await);
     }
 }
@@ -117,7 +119,7 @@ async fn fill(
     (members, services): (Vec<NetworkMember>, Vec<VirtualService>),
 ) {
     // Members first: a service without them refuses connections, and those of an earlier daemon are in use.
-    let peers = members.into_iter().map(|member| peer(member, own)).collect_vec();
+    let peers = members.into_iter().map(|member| peer(member, own)).collect();
     note(name, networks.replace_peers(name, peers).await);
     note(name, networks.replace_services(name, services).await);
 }

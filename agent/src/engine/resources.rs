@@ -1,7 +1,7 @@
 //! Creates the cluster's networks and volumes on this node when a task first needs them. Removes them with their
 //! records.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use hoist_engine::Engine;
 use hoist_network::{Overlay, Subnet};
@@ -10,8 +10,7 @@ use hoist_proto::{
     label::{CONFIG_HASH, PROJECT},
     spec::{ClusterNetwork, ClusterVolume, ENCRYPTED, IpamPool, NetworkSpec, OVERLAY},
 };
-use hoist_toolbox::task;
-use hoist_toolbox::{SortedMap, chain};
+use hoist_toolbox::chain;
 use tokio::sync::{Mutex, Notify};
 
 use crate::progress::Progress;
@@ -37,8 +36,8 @@ struct Inner {
 /// Networks and volumes that containers still use although their records are gone.
 #[derive(Default)]
 struct Pending {
-    networks: SortedMap<NetworkId, ClusterNetwork>,
-    volumes: SortedMap<VolumeId, ClusterVolume>,
+    networks: BTreeMap<NetworkId, ClusterNetwork>,
+    volumes: BTreeMap<VolumeId, ClusterVolume>,
 }
 
 impl Resources {
@@ -156,7 +155,7 @@ impl Resources {
         let _making = self.inner.making.lock().await;
         let (volumes, record) = (self.inner.engine.volumes().clone(), record.clone());
         let progress = self.inner.progress.clone();
-        let made = task::spawn_blocking(move || {
+        let made = tokio::task::spawn_blocking(move || {
             let name = &record.spec.name;
             match volumes.inspect(name) {
                 Ok(_) => return Ok(()),
@@ -229,7 +228,7 @@ impl Resources {
     async fn try_drop_volume(&self, pending: &mut Pending, record: ClusterVolume, first: bool) {
         let (volumes, name) = (self.inner.engine.volumes().clone(), record.spec.name.clone());
         let resource = format!("Volume {name}");
-        let removed = task::spawn_blocking(move || volumes.remove(&name)).await;
+        let removed = tokio::task::spawn_blocking(move || volumes.remove(&name)).await;
         match removed {
             Ok(Ok(()) | Err(hoist_volume::Error::NotFound(_))) => {
                 self.inner.progress.resource(&resource, "Removed", None);

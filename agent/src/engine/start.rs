@@ -4,7 +4,6 @@ use std::{path::PathBuf, sync::Arc};
 
 use hoist_engine::Engine;
 use hoist_proto::{clock::SharedClock, id::NodeId, protocol::Protocol};
-use hoist_toolbox::task::InSet;
 
 use super::{ImageNodes, OnEngine};
 use crate::{Agent, Dispatchers, NodeConfig, agent::Shared};
@@ -36,7 +35,7 @@ impl Agent {
         // Subscribe before the tasks continue, so that they miss no event of their containers.
         let events = config.engine.events().subscribe(None);
         let (follower, cancel) = (machine.clone(), shared.cancel.clone());
-        shared.loops.start(async move { follower.follow(events, cancel).await });
+        shared.loops.spawn(async move { follower.follow(events, cancel).await });
         let AgentConfig { node, clock, protocol, dispatchers, .. } = config;
         Self::run(Arc::new(machine), NodeConfig { node, clock, protocol, dispatchers }, shared).await
     }

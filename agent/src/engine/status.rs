@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use hoist_engine::{Container, HealthStatus, Status};
 use hoist_proto::spec::{Health, TaskAddress, TaskState, TaskStatus};
-use hoist_toolbox::Collect;
 
 /// Returns the status of a task with this container; keeps previous values that the container does not determine.
 pub(super) fn of(container: &Container, before: &TaskStatus) -> TaskStatus {
@@ -75,7 +74,7 @@ fn addresses(container: &Container) -> Vec<TaskAddress> {
         let network = endpoint.network_name.clone();
         v4.into_iter().chain(v6).map(move |address| TaskAddress { network: network.clone(), address })
     });
-    all.collect_vec()
+    all.collect()
 }
 
 /// Returns why a container is unhealthy: the first line of the last output of its health check.

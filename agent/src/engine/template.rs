@@ -4,16 +4,17 @@
 //! This supports a small part of Go's templates: fields, `index`, and in templated configs and secrets `env`, `secret`
 //! and `config`. Anything else is an error that names it, and is never left in the text.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::spec::{ContainerSpec, Task};
-use hoist_toolbox::{Collect, SortedMap};
 
 /// A function that returns the result of a template's function, given that function's name and its argument.
 type Functions<'a> = dyn Fn(&str, &str) -> Option<String> + Sync + 'a;
 
 /// The values of the placeholders.
 pub(super) struct Values<'a> {
-    fields: SortedMap<&'static str, String>,
-    labels: &'a SortedMap<String, String>,
+    fields: BTreeMap<&'static str, String>,
+    labels: &'a BTreeMap<String, String>,
     /// Evaluates functions; `None` where they are not allowed.
     functions: Option<&'a Functions<'a>>,
 }
@@ -22,7 +23,7 @@ impl<'a> Values<'a> {
     pub(super) fn new(task: &'a Task, hostname: String, architecture: String) -> Self {
         let node = task.node.as_ref().map(ToString::to_string).unwrap_or_default();
         let slot = if task.slot == 0 { node.clone() } else { task.slot.to_string() };
-        let fields = SortedMap::from([
+        let fields = BTreeMap::from([
             (".Service.ID", task.service.to_string()),
             (".Service.Name", task.service_name.to_string()),
             (".Node.ID", node),
@@ -71,7 +72,7 @@ impl<'a> Values<'a> {
             return Ok(value.clone());
         }
         let words = words(inside).ok_or_else(unknown)?;
-        let words: Vec<&str> = words.iter().map(String::as_str).collect_vec();
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
         match words.as_slice() {
             ["index", ".Service.Labels", label] => Ok(self.labels.get(*label).cloned().unwrap_or_default()),
             [name @ ("env" | "secret" | "config"), argument] => {

@@ -1,17 +1,17 @@
 //! The options of the `local` driver: a file system that is mounted on the volume's directory while the volume is in
 //! use.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::ToSocketAddrs;
 use std::path::Path;
 
-use hoist_toolbox::SortedMap;
 use nix::mount::{MntFlags, MsFlags};
 
 use crate::Error;
 
 /// Checks that the options exist and fit together.
-pub(crate) fn validate(options: &SortedMap<String, String>) -> Result<(), Error> {
+pub(crate) fn validate(options: &BTreeMap<String, String>) -> Result<(), Error> {
     for key in options.keys() {
         match key.as_str() {
             "type" | "o" | "device" => {}
@@ -32,7 +32,7 @@ pub(crate) fn validate(options: &SortedMap<String, String>) -> Result<(), Error>
 }
 
 /// Mounts the file system that the options describe at `target`, if there is one and it is not mounted yet.
-pub(crate) fn mount(name: &str, options: &SortedMap<String, String>, target: &Path) -> Result<(), Error> {
+pub(crate) fn mount(name: &str, options: &BTreeMap<String, String>, target: &Path) -> Result<(), Error> {
     let (Some(kind), Some(device)) = (options.get("type"), options.get("device")) else { return Ok(()) };
     if is_mounted(target)? {
         return Ok(());

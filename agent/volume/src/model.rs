@@ -1,21 +1,20 @@
 //! Information about volumes.
 
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// An existing volume.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     pub name: String,
     /// Always `local`.
     pub driver: String,
     #[serde(default)]
-    pub options: SortedMap<String, String>,
+    pub options: BTreeMap<String, String>,
     #[serde(default)]
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     pub created: Timestamp,
     /// Whether it was created without a name, for one container.
     #[serde(default)]
@@ -29,7 +28,7 @@ pub struct Volume {
 }
 
 /// The contents of a volume's file on disk.
-#[derive(Debug, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub version: u32,
     #[serde(flatten)]

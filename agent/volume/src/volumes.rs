@@ -1,13 +1,14 @@
 //! The public API for volumes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hoist_proto::clock::{Clock, SystemClock};
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::VolumeSpec;
-use hoist_toolbox::{Collect, json};
-use hoist_toolbox::{Replace, SortedMap, SortedSet};
+use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use crate::model::{PruneOptions, PruneReport, Record, Volume};
@@ -26,15 +27,15 @@ pub struct Volumes {
 
 struct Inner {
     root: PathBuf,
-    entries: Mutex<SortedMap<String, Entry>>,
+    entries: Mutex<BTreeMap<String, Entry>>,
 }
 
 struct Entry {
     volume: Volume,
     /// Containers that use the volume, running or not.
-    users: SortedSet<String>,
+    users: BTreeSet<String>,
     /// Those of them that are running.
-    running: SortedSet<String>,
+    running: BTreeSet<String>,
 }
 
 impl Volumes {
@@ -46,7 +47,7 @@ impl Volumes {
     pub fn open(data_root: &Path) -> Result<Self, Error> {
         let root = data_root.join("volumes");
         fs_err::create_dir_all(&root)?;
-        let mut entries = SortedMap::new();
+        let mut entries = BTreeMap::new();
         for dir in fs_err::read_dir(&root)? {
             let dir = dir?;
             let (Ok(name), true) = (dir.file_name().into_string(), dir.file_type()?.is_dir()) else { continue };
@@ -67,12 +68,12 @@ impl Volumes {
             let mut volume = record.map_or_else(|| new_volume(name.clone(), VolumeSpec::default()), |r| r.volume);
             volume.name.clone_from(&name);
             volume.mountpoint = data;
-            entries.insert(name, Entry { volume, users: SortedSet::new(), running: SortedSet::new() });
+            entries.insert(name, Entry { volume, users: BTreeSet::new(), running: BTreeSet::new() });
         }
         Ok(Self { inner: Arc::new(Inner { root, entries: Mutex::new(entries) }) })
     }
 
-    fn entries(&self) -> MutexGuard<'_, SortedMap<String, Entry>> {
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
         self.inner.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -105,7 +106,7 @@ impl Volumes {
             let _ = std::fs::remove_dir_all(&dir);
             return Err(error.into());
         }
-        let entry = Entry { volume, users: SortedSet::new(), running: SortedSet::new() };
+        let entry = Entry { volume, users: BTreeSet::new(), running: BTreeSet::new() };
         let seen = entry.seen();
         entries.insert(name, entry);
         Ok(seen)
@@ -121,7 +122,7 @@ impl Volumes {
 
     /// Returns all volumes, sorted by name.
     pub fn list(&self) -> Vec<Volume> {
-        self.entries().values().map(Entry::seen).collect_vec()
+        self.entries().values().map(Entry::seen).collect()
     }
 
     /// Removes a volume and its files.
@@ -132,7 +133,7 @@ impl Volumes {
         let mut entries = self.entries();
         let entry = entries.get(name).ok_or_else(|| Error::NotFound(name.into()))?;
         if !entry.users.is_empty() {
-            let users = entry.users.iter().map(|id| id.get(..12).unwrap_or(id).to_owned()).collect_vec();
+            let users = entry.users.iter().map(|id| id.get(..12).unwrap_or(id).to_owned()).collect();
             return Err(Error::InUse { name: name.into(), users });
         }
         local::unmount(&entry.volume.mountpoint)?;
@@ -231,7 +232,7 @@ impl Volumes {
 
 impl Entry {
     fn seen(&self) -> Volume {
-        Volume { users: self.users.iter().cloned().collect_vec(), ..self.volume.clone() }
+        Volume { users: self.users.iter().cloned().collect(), ..self.volume.clone() }
     }
 }
 
@@ -275,7 +276,7 @@ fn valid_name(name: &str) -> Result<&str, Error> {
 }
 
 /// Returns whether the labels include `key` or `key=value`.
-fn has_label(labels: &SortedMap<String, String>, wanted: &str) -> bool {
+fn has_label(labels: &BTreeMap<String, String>, wanted: &str) -> bool {
     match wanted.split_once('=') {
         Some((key, value)) => labels.get(key).is_some_and(|v| v == value),
         None => labels.contains_key(wanted),

@@ -1,13 +1,12 @@
 //! Translates a client's order into a request for the builder.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use base64::Engine as _;
 use hoist_build::{
     BuildRequest, Context, Credentials, NamedContext, NetworkChoice, Output, Secret,
     dockerfile::{self, Dockerfile, GlobalScope, Plan, Platform},
 };
-use hoist_toolbox::SortedMap;
 
 use super::{Builds, ReadyContext};
 use crate::{
@@ -78,7 +77,7 @@ pub fn request(builds: &Builds, order: BuildOrder) -> Result<Ordered, ApiError> 
         Ok::<_, ApiError>(Context { root, ignore: Vec::new(), lasting: true })
     };
     let context = order.context.as_deref().map(&mut hold).transpose()?;
-    let mut contexts = SortedMap::new();
+    let mut contexts = BTreeMap::new();
     for (name, context) in order.contexts {
         let context = match context {
             ContextRef::Sent(id) => NamedContext::Directory(hold(&id)?),
@@ -151,7 +150,7 @@ pub fn request(builds: &Builds, order: BuildOrder) -> Result<Ordered, ApiError> 
         shm_size: order.shm_size,
         ulimits: order.ulimits,
         cgroup_parent: order.cgroup_parent.filter(|parent| !parent.is_empty()),
-        secrets: secrets.collect::<Result<SortedMap<_, _>, _>>()?,
+        secrets: secrets.collect::<Result<BTreeMap<_, _>, _>>()?,
         ssh: order.ssh.into_iter().map(|(id, path)| (id, PathBuf::from(path))).collect(),
         entitlements: order
             .allow
@@ -181,8 +180,8 @@ fn network(name: &str) -> NetworkChoice {
     }
 }
 
-fn credentials(headers: &SortedMap<String, String>) -> Result<SortedMap<String, Credentials>, ApiError> {
-    let mut found = SortedMap::new();
+fn credentials(headers: &BTreeMap<String, String>) -> Result<BTreeMap<String, Credentials>, ApiError> {
+    let mut found = BTreeMap::new();
     for (registry, header) in headers {
         if let Some(credentials) = auth::decode(header)? {
             found.insert(registry.clone(), credentials);

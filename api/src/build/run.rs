@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use hoist_build::{BuildError, BuildEvent, BuildResult};
-use hoist_toolbox::task::Tracked;
 use tokio::{
     sync::mpsc::{UnboundedReceiver, unbounded_channel},
     task::JoinHandle,
@@ -28,7 +27,7 @@ impl Run {
         let token: CancellationToken = cancel.clone();
         let door = Arc::clone(&builds.door);
         let Ordered { request, held, scratch, .. } = ordered;
-        let task = state.tasks.start(async move {
+        let task = state.tasks.spawn(async move {
             let result = door.build(request, sender, token).await;
             // Keep the build's inputs and temporary files until it has ended, even if the client has disconnected.
             drop((held, scratch));

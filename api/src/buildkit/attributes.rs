@@ -2,11 +2,12 @@
 //!
 //! Unsupported attributes are rejected by name, because ignoring them could change the result.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use hoist_build::{Attestations, CacheLocation, Provenance, dockerfile::is_dockerfile};
 use hoist_proto::{spec::Resources, unit};
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
+use hoist_toolbox::json;
+use serde::Deserialize;
 
 use super::{graph, words::control::Definition};
 use crate::dto::{
@@ -33,7 +34,7 @@ pub struct Files {
     /// Named contexts to fetch, with their URLs.
     pub fetched: Vec<(String, String)>,
     /// Ids of the sessions that provide a directory, if it is not the build's own: parallel builds share one.
-    pub sessions: SortedMap<String, String>,
+    pub sessions: BTreeMap<String, String>,
 }
 
 impl Default for Files {
@@ -45,7 +46,7 @@ impl Default for Files {
             remote: None,
             named: Vec::new(),
             fetched: Vec::new(),
-            sessions: SortedMap::new(),
+            sessions: BTreeMap::new(),
         }
     }
 }
@@ -83,12 +84,12 @@ pub fn frontend(attributes: impl IntoIterator<Item = (String, String)>, inputs: 
 }
 
 /// A cache to read, in the JSON format of clients.
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct CacheImport {
     r#type: String,
     #[serde(default)]
-    attrs: Option<SortedMap<String, String>>,
+    attrs: Option<BTreeMap<String, String>>,
 }
 
 fn attribute(wish: &mut Wish, key: &str, value: String, inputs: &Inputs) -> Result<(), String> {
@@ -141,9 +142,9 @@ fn attribute(wish: &mut Wish, key: &str, value: String, inputs: &Inputs) -> Resu
             None => files.remote = Some(value),
         },
         "target" => order.target = Some(value),
-        "platform" => order.platforms = list(&value).map(str::to_owned).collect_vec(),
+        "platform" => order.platforms = list(&value).map(str::to_owned).collect(),
         "no-cache" if value.is_empty() => order.no_cache = true,
-        "no-cache" => order.no_cache_filter = list(&value).map(str::to_owned).collect_vec(),
+        "no-cache" => order.no_cache_filter = list(&value).map(str::to_owned).collect(),
         "image-resolve-mode" => {
             order.pull = match value.as_str() {
                 "pull" => true,
@@ -185,7 +186,7 @@ fn attribute(wish: &mut Wish, key: &str, value: String, inputs: &Inputs) -> Resu
             add_caches(&mut order.cache_from, imports);
         }
         "cache-from" => {
-            let of = |image: &str| ("registry".to_owned(), SortedMap::from([("ref".to_owned(), image.to_owned())]));
+            let of = |image: &str| ("registry".to_owned(), BTreeMap::from([("ref".to_owned(), image.to_owned())]));
             add_caches(&mut order.cache_from, list(&value).map(of));
         }
         // The frontend's image, if the client asks for one.
@@ -268,7 +269,7 @@ fn attestation(found: &mut Attestations, kind: &str, text: &str) -> Result<(), S
 /// Names the malformed or unsupported attribute.
 pub fn outputs(
     wish: &mut Wish,
-    exporters: impl IntoIterator<Item = (String, SortedMap<String, String>)>,
+    exporters: impl IntoIterator<Item = (String, BTreeMap<String, String>)>,
 ) -> Result<(), String> {
     let epoch = wish.order.source_date_epoch.is_some();
     for (number, (kind, attributes)) in exporters.into_iter().enumerate() {
@@ -318,7 +319,7 @@ pub fn outputs(
 /// Adds caches to read or to write. Clients may name one in several places of a request, so duplicates are skipped.
 pub fn add_caches(
     known: &mut Vec<CacheLocation>,
-    entries: impl IntoIterator<Item = (String, SortedMap<String, String>)>,
+    entries: impl IntoIterator<Item = (String, BTreeMap<String, String>)>,
 ) {
     for (kind, options) in entries {
         let location = CacheLocation { kind, options };

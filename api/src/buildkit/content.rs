@@ -7,8 +7,7 @@ use std::{
 };
 
 use hoist_image::Digest;
-use hoist_toolbox::task;
-use hoist_toolbox::{DeserializeFields, json};
+use hoist_toolbox::json;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt, sync::mpsc::channel};
@@ -31,13 +30,13 @@ const WAITING: usize = 8;
 const LARGEST_DOCUMENT: u64 = 64 << 20;
 
 /// The reference to a blob in a manifest or an index.
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Part {
     digest: Digest,
 }
 
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 struct Manifest {
     /// An index has none.
     config: Option<Part>,
@@ -45,7 +44,7 @@ struct Manifest {
     layers: Vec<Part>,
 }
 
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 struct Index {
     manifests: Vec<Value>,
 }
@@ -169,7 +168,7 @@ async fn write(session: &Session, store: MetadataMap, digest: &Digest, path: Pat
         Err(status) if known(&status) => return Ok(()),
         answers => answers?,
     };
-    let reading = task::spawn_blocking(move || {
+    let reading = tokio::task::spawn_blocking(move || {
         let mut offset = 0;
         loop {
             let mut data = vec![0; PIECE];

@@ -1,6 +1,10 @@
 //! `POST /grpc`: BuildKit's services on an upgraded connection.
 
-use std::{collections::HashMap, pin::Pin, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    pin::Pin,
+    sync::Arc,
+};
 
 use axum::{
     extract::{Request, State as With},
@@ -10,7 +14,6 @@ use futures_util::{Stream, StreamExt, stream};
 use hoist_build::{Attestations, BuildResult, PruneOptions, dockerfile::describe::Description};
 use hoist_image::RemoveOptions;
 use hoist_link::Connection;
-use hoist_toolbox::{Collect, SortedMap, task::Tracked};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, service::Routes, transport::Server};
@@ -193,9 +196,8 @@ pub async fn carry_out(state: &State, solve: &Arc<Solve>, question: Question) ->
 
 fn wish(request: &SolveRequest, question: Question) -> Result<Wish, String> {
     let mut wish = attributes::frontend(question.attributes, &question.inputs)?;
-    let map =
-        |attrs: &std::collections::HashMap<String, String>| attrs.clone().into_iter().collect::<SortedMap<_, _>>();
-    let mut exporters = request.exporters.iter().map(|one| (one.r#type.clone(), map(&one.attrs))).collect_vec();
+    let map = |attrs: &std::collections::HashMap<String, String>| attrs.clone().into_iter().collect::<BTreeMap<_, _>>();
+    let mut exporters: Vec<_> = request.exporters.iter().map(|one| (one.r#type.clone(), map(&one.attrs))).collect();
     if exporters.is_empty() && !request.exporter.is_empty() {
         exporters.push((request.exporter.clone(), map(&request.exporter_attrs)));
     }
@@ -313,10 +315,10 @@ impl Control for Service {
         let (reader, writer) = tokio::io::split(ours);
         let taken = Taken { reader: Box::pin(reader), writer: Box::pin(writer) };
         let (sessions, stop) = (self.state.builds.sessions.clone(), self.state.stop.clone());
-        self.state.tasks.start(async move { sessions.keep(&id, &headers, taken, stop).await });
+        self.state.tasks.spawn(async move { sessions.keep(&id, &headers, taken, stop).await });
         let (mut reader, mut writer) = tokio::io::split(theirs);
         let mut heard = request.into_inner();
-        self.state.tasks.start(async move {
+        self.state.tasks.spawn(async move {
             while let Ok(Some(message)) = heard.message().await {
                 if writer.write_all(&message.data).await.is_err() {
                     break;
@@ -387,7 +389,7 @@ impl Control for Service {
                 shared: entry.shared,
                 parents: entry.parents,
             })
-            .collect_vec();
+            .collect();
         Ok(tonic::Response::new(DiskUsageResponse { record }))
     }
 
@@ -408,13 +410,13 @@ impl Control for Service {
         if !filter.is_empty() {
             let with_shared = request.all || filter.picks_shared();
             let picked = before.iter().filter(|entry| filter.fits(entry) && (with_shared || !entry.shared));
-            options.ids = picked.map(|entry| entry.id.clone()).collect_vec();
+            options.ids = picked.map(|entry| entry.id.clone()).collect();
             if options.ids.is_empty() {
                 return Ok(tonic::Response::new(Box::pin(stream::empty::<Result<UsageRecord, Status>>())));
             }
         }
         let report = self.state.builds.door.prune(options).await.map_err(|error| Status::internal(error.message()))?;
-        let removed = before
+        let removed: Vec<_> = before
             .into_iter()
             .filter(|entry| report.removed.contains(&entry.id))
             .map(|entry| {
@@ -426,7 +428,7 @@ impl Control for Service {
                     ..UsageRecord::default()
                 })
             })
-            .collect_vec();
+            .collect();
         Ok(tonic::Response::new(Box::pin(stream::iter(removed))))
     }
 }

@@ -1,7 +1,6 @@
 //! Filters of `du` and `prune`, in containerd's language: `type==regular,inuse` and the like.
 
 use hoist_build::CacheEntry;
-use hoist_toolbox::Collect;
 use regex::Regex;
 
 /// A filter for entries of the build cache: an entry must meet all conditions of at least one group.
@@ -64,7 +63,7 @@ impl Condition {
         let (name, rest) = part.split_at(end);
         let field = FIELDS.iter().find(|(known, _)| *known == name.trim()).map(|(_, field)| *field);
         let field = field.ok_or_else(|| {
-            let known: Vec<&str> = FIELDS.iter().map(|(name, _)| *name).collect_vec();
+            let known: Vec<&str> = FIELDS.iter().map(|(name, _)| *name).collect();
             format!("invalid filter {part:?}: expected one of the fields {}", known.join(", "))
         })?;
         let value = |text: &str| text.trim().trim_matches('"').to_owned();
@@ -110,9 +109,9 @@ impl Filter {
     /// # Errors
     /// Names the malformed part.
     pub fn parse(texts: &[String]) -> Result<Self, String> {
-        let read = |text: &String| parts(text).map(Condition::parse).try_collect_vec();
-        let all = texts.iter().map(read).try_collect_vec()?;
-        Ok(Self(all.into_iter().filter(|conditions| !conditions.is_empty()).collect_vec()))
+        let read = |text: &String| parts(text).map(Condition::parse).collect::<Result<Vec<_>, _>>();
+        let all = texts.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        Ok(Self(all.into_iter().filter(|conditions| !conditions.is_empty()).collect()))
     }
 
     /// Returns whether there are no conditions, so that every entry matches.

@@ -1,7 +1,6 @@
 //! Serves clients that control their build themselves, as `docker buildx build` does: they request the build, look at
 //! the result, and return it.
 
-use hoist_toolbox::Collect;
 use tonic::{Request, Response, Status};
 
 use super::{
@@ -53,8 +52,8 @@ impl LlbBridge for Gateway {
         self.solve_of(&request).await?;
         let cap = |id: &str| Cap { id: id.to_owned(), enabled: true };
         Ok(Response::new(PongResponse {
-            frontend_caps: CAPS.into_iter().map(cap).collect_vec(),
-            llb_caps: OTHERS.into_iter().map(cap).collect_vec(),
+            frontend_caps: CAPS.into_iter().map(cap).collect(),
+            llb_caps: OTHERS.into_iter().map(cap).collect(),
             workers: workers(&self.state),
         }))
     }

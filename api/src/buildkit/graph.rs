@@ -1,7 +1,6 @@
 //! Passes results of builds as contexts to other builds (`target:NAME` of `docker buildx bake`, `service:NAME` of
 //! Compose). The client sends them as graphs (LLB). Only graphs that consist of a single image source are supported.
 
-use hoist_toolbox::Collect;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
@@ -22,7 +21,7 @@ pub fn of_image(image: &str) -> Definition {
 
 /// Returns a graph's image, if it consists of nothing else.
 pub fn image(graph: &Definition) -> Option<String> {
-    let steps: Vec<Op> = graph.def.iter().map(|step| Op::decode(step.as_slice())).try_collect_vec().ok()?;
+    let steps: Vec<Op> = graph.def.iter().map(|step| Op::decode(step.as_slice())).collect::<Result<_, _>>().ok()?;
     match steps.as_slice() {
         [Op { inputs: above, source: Some(source) }, Op { source: None, .. }] if above.is_empty() => {
             source.identifier.strip_prefix(IMAGE).map(str::to_owned)

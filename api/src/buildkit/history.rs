@@ -6,7 +6,6 @@ use std::{
 };
 
 use futures_util::Stream;
-use hoist_toolbox::Collect;
 use tonic::Status;
 
 use super::{
@@ -33,7 +32,7 @@ pub fn listen(solves: Solves, request: BuildHistoryRequest) -> impl Stream<Item 
             changed.as_mut().enable();
             let all = solves.all();
             let there: HashSet<&str> = all.iter().map(|solve| solve.request.r#ref.as_str()).collect();
-            let gone: Vec<String> = sent.keys().filter(|name| !there.contains(name.as_str())).cloned().collect_vec();
+            let gone: Vec<String> = sent.keys().filter(|name| !there.contains(name.as_str())).cloned().collect();
             for name in gone {
                 sent.remove(&name);
                 let record = BuildHistoryRecord { r#ref: name, ..BuildHistoryRecord::default() };

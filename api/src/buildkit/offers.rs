@@ -1,16 +1,16 @@
 //! Requests credentials, secrets and ssh agents from a client, limited to those that a build names.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::Arc,
+};
 
 use base64::Engine as _;
 use futures_util::{FutureExt, future::BoxFuture};
 use hoist_build::{
     BuildError, Credentials, Keychain,
     dockerfile::{Dockerfile, Kind, MountKind, Plan},
-};
-use hoist_toolbox::{
-    SortedMap, SortedSet,
-    task::{self, Tracked},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -42,8 +42,8 @@ const FORWARD_AGENT: &str = "/moby.sshforward.v1.SSH/ForwardAgent";
 /// The secrets and ssh agents that a Dockerfile may use.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Needs {
-    pub secrets: SortedSet<String>,
-    pub agents: SortedSet<String>,
+    pub secrets: BTreeSet<String>,
+    pub agents: BTreeSet<String>,
 }
 
 impl Needs {
@@ -104,8 +104,8 @@ impl Keychain for ClientLogins {
 ///
 /// # Errors
 /// The client's, for example if it cannot read a file.
-pub async fn secrets(session: &Session, ids: &SortedSet<String>) -> Result<SortedMap<String, String>, ApiError> {
-    let mut found = SortedMap::new();
+pub async fn secrets(session: &Session, ids: &BTreeSet<String>) -> Result<BTreeMap<String, String>, ApiError> {
+    let mut found = BTreeMap::new();
     for id in ids.iter().filter(|_| session.offers(SECRET)) {
         match session.ask::<_, GetSecretResponse>(SECRET, GetSecretRequest { id: id.clone() }).await {
             Ok(answer) => drop(found.insert(id.clone(), base64::prelude::BASE64_STANDARD.encode(answer.data))),
@@ -122,10 +122,10 @@ pub async fn secrets(session: &Session, ids: &SortedSet<String>) -> Result<Sorte
 /// Fails if a socket cannot be created.
 pub async fn agents(
     session: &Arc<Session>,
-    ids: &SortedSet<String>,
+    ids: &BTreeSet<String>,
     dir: &Path,
-) -> Result<(SortedMap<String, String>, Vec<AbortOnDropHandle<()>>), ApiError> {
-    let (mut sockets, mut tasks) = (SortedMap::new(), Vec::new());
+) -> Result<(BTreeMap<String, String>, Vec<AbortOnDropHandle<()>>), ApiError> {
+    let (mut sockets, mut tasks) = (BTreeMap::new(), Vec::new());
     for (index, id) in ids.iter().enumerate().filter(|_| session.offers(FORWARD_AGENT)) {
         let check = session.ask::<_, CheckAgentResponse>(CHECK_AGENT, CheckAgentRequest { id: id.clone() });
         if check.await.is_err() {
@@ -137,12 +137,12 @@ pub async fn agents(
             .map_err(|error| ApiError::internal(format!("cannot create {}: {error}", path.display())))?;
         sockets.insert(id.clone(), path.to_string_lossy().into_owned());
         let (session, id) = (Arc::clone(session), id.clone());
-        tasks.push(AbortOnDropHandle::new(task::spawn(async move {
+        tasks.push(AbortOnDropHandle::new(tokio::spawn(async move {
             let (open, stop) = (TaskTracker::new(), CancellationToken::new());
             let _stop = stop.clone().drop_guard();
             while let Ok((stream, _)) = listener.accept().await {
                 let (session, id) = (Arc::clone(&session), id.clone());
-                open.start(stop.clone().run_until_cancelled_owned(async move { forward(&session, &id, stream).await }));
+                open.spawn(stop.clone().run_until_cancelled_owned(async move { forward(&session, &id, stream).await }));
             }
         })));
     }
@@ -191,9 +191,9 @@ mod tests {
             COPY --from=r2.io/c / /\nRUN --mount=type=secret,target=/run/t --mount=type=ssh,id=k true\n";
         let file = parse("Dockerfile", text.as_bytes()).unwrap();
         let local = Platform::host();
-        let global = GlobalScope::new(&file, &SortedMap::new(), &local, &local).unwrap();
+        let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
         let plan = Plan::new(&file, &global, [], None).unwrap();
-        let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<SortedSet<_>>();
+        let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
         assert_eq!(Needs::of(&file, &[plan]), Needs { secrets: set(&["s", "t"]), agents: set(&["default", "k"]) });
     }
 }

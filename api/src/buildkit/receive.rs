@@ -4,12 +4,11 @@
 //! says when it has received everything. The contents of files that were requested together arrive interleaved, so
 //! small files are buffered in memory and large ones are requested one at a time.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use hoist_build::context::{ContextStore, Entry, EntryKind, Lease, Manifest};
-use hoist_toolbox::{Collect, SortedMap, task};
 use tokio::{
     io::AsyncWriteExt,
     sync::mpsc::{Sender, channel},
@@ -178,12 +177,11 @@ pub async fn directory(
     }
     let key = format!("session:{}:{}", session.shared_key, part.name);
     let (store, manifest) = (store.clone(), Manifest { entries });
-    let sizes: Vec<(String, u64)> =
-        manifest.entries.iter().map(|entry| (entry.path.clone(), size(entry))).collect_vec();
-    let incoming = task::spawn_blocking(move || store.begin(&key, manifest)).await.map_err(stopped)??;
+    let sizes: Vec<(String, u64)> = manifest.entries.iter().map(|entry| (entry.path.clone(), size(entry))).collect();
+    let incoming = tokio::task::spawn_blocking(move || store.begin(&key, manifest)).await.map_err(stopped)??;
     let missing = incoming.missing();
     let (reader, mut writer) = tokio::io::duplex(512 << 10);
-    let receiving = task::spawn_blocking(move || {
+    let receiving = tokio::task::spawn_blocking(move || {
         incoming.receive(&mut std::io::BufReader::with_capacity(64 << 10, SyncIoBridge::new(reader)))
     });
     let sending = async {
@@ -375,11 +373,11 @@ pub async fn archive(session: &Session, path: &str, builds: &Builds) -> Result<t
 ///
 /// # Errors
 /// Errors of the client; 400 for a file that is too large.
-pub async fn texts(session: &Session, name: &str, wanted: &[String]) -> Result<SortedMap<String, Bytes>, ApiError> {
+pub async fn texts(session: &Session, name: &str, wanted: &[String]) -> Result<BTreeMap<String, Bytes>, ApiError> {
     let part = Part { name, only: wanted.to_vec(), excluded: Vec::new() };
     let mut transfer = Transfer::open(session, &part).await?;
-    let mut files: SortedMap<String, Vec<u8>> = SortedMap::new();
-    let mut links: SortedMap<String, String> = SortedMap::new();
+    let mut files: BTreeMap<String, Vec<u8>> = BTreeMap::new();
+    let mut links: BTreeMap<String, String> = BTreeMap::new();
     for (number, stat) in std::mem::take(&mut transfer.stats).into_iter().enumerate() {
         if stat.mode & LINK != 0 {
             links.insert(stat.path, stat.linkname);
@@ -402,7 +400,7 @@ pub async fn texts(session: &Session, name: &str, wanted: &[String]) -> Result<S
         }
     }
     transfer.end().await?;
-    let mut found = SortedMap::new();
+    let mut found = BTreeMap::new();
     for path in wanted {
         let mut at = normal(path);
         for _ in 0..16 {

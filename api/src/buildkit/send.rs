@@ -7,8 +7,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_toolbox::Order;
-use hoist_toolbox::task;
 use prost::Message;
 use rustix::fs::{Mode, OFlags};
 use tokio::sync::mpsc::{Sender, channel};
@@ -62,7 +60,7 @@ fn offered(session: &Session) -> Result<(), ApiError> {
 pub async fn file(session: &Session, output: usize, path: PathBuf) -> Result<(), ApiError> {
     offered(session)?;
     let (said, hears) = channel::<BytesMessage>(WAITING);
-    let reading = task::spawn_blocking(move || {
+    let reading = tokio::task::spawn_blocking(move || {
         let mut file = std::fs::File::open(&path).map_err(local(&path))?;
         loop {
             let mut data = vec![0; PIECE];
@@ -92,7 +90,7 @@ pub async fn directory(session: &Session, output: usize, root: PathBuf) -> Resul
     offered(session)?;
     let (said, hears) = channel::<Packet>(WAITING);
     let (top, listed) = (root.clone(), said.clone());
-    let listing = task::spawn_blocking(move || {
+    let listing = tokio::task::spawn_blocking(move || {
         let mut files = Vec::new();
         list(&top, &listed, &mut files)?;
         // An empty packet ends the list.
@@ -112,7 +110,7 @@ pub async fn directory(session: &Session, output: usize, root: PathBuf) -> Resul
                     let name = usize::try_from(ask.id).ok().and_then(|id| files.get(id)?.as_ref());
                     let name = name.ok_or_else(|| Status::unknown(format!("there is no file {}", ask.id)))?;
                     let (path, said) = (root.join(name), said.clone());
-                    let sent = task::spawn_blocking(move || content(&path, ask.id, &said)).await;
+                    let sent = tokio::task::spawn_blocking(move || content(&path, ask.id, &said)).await;
                     match sent {
                         Ok(Ok(())) => {}
                         Ok(Err(error)) => return Err(Status::internal(error.message)),
@@ -168,7 +166,7 @@ fn names(dir: &Path) -> Result<Vec<OsString>, ApiError> {
     for entry in std::fs::read_dir(dir).map_err(local(dir))? {
         names.push(entry.map_err(local(dir))?.file_name());
     }
-    names.order_by(|a, b| b.cmp(a));
+    names.sort_by(|a, b| b.cmp(a));
     Ok(names)
 }
 

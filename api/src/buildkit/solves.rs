@@ -8,8 +8,6 @@ use std::{
 
 use hoist_build::BuildResult;
 use hoist_proto::clock::Timestamp as Moment;
-use hoist_toolbox::task;
-use hoist_toolbox::{Collect, Order};
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -187,7 +185,7 @@ impl Solves {
         uploads().insert(build.to_owned(), Arc::clone(&context));
         self.news.notify_waiters();
         let (solves, build, context) = (self.clone(), build.to_owned(), Arc::downgrade(&context));
-        task::spawn(async move {
+        tokio::spawn(async move {
             tokio::time::sleep(UPLOADS_KEPT).await;
             let mut uploads = solves.uploads.lock().unwrap_or_else(PoisonError::into_inner);
             if uploads.get(&build).is_some_and(|there| std::ptr::eq(Arc::as_ptr(there), context.as_ptr())) {
@@ -200,8 +198,9 @@ impl Solves {
     pub fn end(&self, solve: &Arc<Solve>, end: End) {
         let mut solves = self.solves();
         solve.told.send_modify(|told| told.end = Some(end));
-        let mut ended = solves.iter().filter_map(|(name, solve)| Some((solve.ended()?.at, name.clone()))).collect_vec();
-        ended.order();
+        let mut ended: Vec<_> =
+            solves.iter().filter_map(|(name, solve)| Some((solve.ended()?.at, name.clone()))).collect();
+        ended.sort();
         for (_, name) in ended.iter().rev().skip(KEPT) {
             solves.remove(name);
         }
@@ -217,8 +216,8 @@ impl Solves {
 
     /// Returns all builds that are running or kept, the last one first.
     pub fn all(&self) -> Vec<Arc<Solve>> {
-        let mut all = self.solves().values().cloned().collect_vec();
-        all.order_by_key(|solve| std::cmp::Reverse(solve.began));
+        let mut all: Vec<_> = self.solves().values().cloned().collect();
+        all.sort_by_key(|solve| std::cmp::Reverse(solve.began));
         all
     }
 

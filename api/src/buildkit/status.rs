@@ -4,7 +4,6 @@ use std::collections::HashMap;
 
 use hoist_build::{BuildEvent, StepId, Stream};
 use hoist_proto::clock::Timestamp as Moment;
-use hoist_toolbox::Collect;
 use sha2::{Digest, Sha256};
 
 use super::words::control::{StatusResponse, Timestamp, Vertex, VertexLog, VertexStatus, VertexWarning};
@@ -50,7 +49,7 @@ impl Board {
         let mut told = StatusResponse::default();
         let step = match event {
             BuildEvent::Planned(info) => {
-                let inputs = info.inputs.iter().map(|step| self.digest(&step.to_string())).collect_vec();
+                let inputs = info.inputs.iter().map(|step| self.digest(&step.to_string())).collect();
                 let digest = self.digest(&info.id.to_string());
                 self.first.get_or_insert_with(|| digest.clone());
                 let vertex = Vertex { digest, inputs, name: info.name, ..Vertex::default() };

@@ -1,6 +1,6 @@
 //! `POST /build` with `version=2`: the build's files come over a session, and its progress is returned as JSON lines.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{
     body::Body,
@@ -9,8 +9,9 @@ use axum::{
 };
 use base64::Engine as _;
 use bytes::Bytes;
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
+use hoist_toolbox::json;
 use prost::Message;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
@@ -29,12 +30,12 @@ use crate::{
 /// The value of `remote` for a context that is uploaded in another request.
 const UPLOAD: &str = "upload-request";
 
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Exporter {
     r#type: String,
     #[serde(default)]
-    attrs: Option<SortedMap<String, String>>,
+    attrs: Option<BTreeMap<String, String>>,
 }
 
 /// Handles a build of a client that supports only a part of BuildKit's protocol.
@@ -117,10 +118,10 @@ fn wish(headers: &HeaderMap, query: &Params) -> Result<Wish, ApiError> {
         }
         None => None,
     };
-    let mut exporters =
-        exporters.into_iter().flatten().map(|one| (one.r#type, one.attrs.unwrap_or_default())).collect_vec();
+    let mut exporters: Vec<_> =
+        exporters.into_iter().flatten().map(|one| (one.r#type, one.attrs.unwrap_or_default())).collect();
     if exporters.is_empty() {
-        exporters.push(("moby".to_owned(), SortedMap::new()));
+        exporters.push(("moby".to_owned(), BTreeMap::new()));
     }
     attributes::outputs(&mut wish, exporters).map_err(ApiError::bad_request)?;
     Ok(wish)

@@ -7,7 +7,7 @@ use hoist_build::{
     BuildResult, CacheLocation, Logins,
     dockerfile::{Dockerfile, Kind, MountKind, Origin, Plan, Source, describe::Description, ignore_file_names},
 };
-use hoist_toolbox::{Collect, text_file};
+use hoist_toolbox::text_file;
 
 use super::{
     attributes::{Files, Wish},
@@ -93,7 +93,7 @@ impl Work {
         let (file, plans) = build::plans(&order).map_err(|error| error.to_string())?;
         let agents = self.inputs(&mut board, &mut order, &files, (&file, &plans), &mut sent).await;
         let _agents = agents.map_err(|error| error.message)?;
-        let ignore: Vec<String> = order.ignore.lines().map(str::to_owned).collect_vec();
+        let ignore: Vec<String> = order.ignore.lines().map(str::to_owned).collect();
         let outputs = order.outputs.clone();
         let caches: Vec<String> = order
             .cache_to
@@ -104,7 +104,7 @@ impl Work {
                 location.options.remove("tag");
                 location.options.get("dest").cloned()
             })
-            .collect_vec();
+            .collect();
         let mut ordered = build::request(builds, order).map_err(|error| error.message)?;
         if let Some(session) = self.session.as_ref().filter(|session| session.offers(offers::CREDENTIALS)) {
             ordered.request.logins = Logins::new(ClientLogins(Arc::clone(session)));
@@ -412,11 +412,11 @@ fn patterns(text: &str) -> Vec<String> {
             Some(rest) => ("!", rest.trim()),
             None => ("", line),
         };
-        let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty() && *part != ".").collect_vec();
+        let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
         let path = parts.join("/");
         (!path.is_empty()).then(|| format!("{not}{path}"))
     };
-    text.lines().filter_map(one).collect_vec()
+    text.lines().filter_map(one).collect()
 }
 
 #[cfg(test)]

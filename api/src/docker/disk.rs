@@ -1,10 +1,11 @@
 //! `GET /system/df`.
 
+use std::collections::BTreeSet;
+
 use axum::extract::State as With;
 use hoist_engine::{Container, ListOptions};
 use hoist_image::{ImageSummary, ListFilter};
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::{Collect, SortedSet};
 
 use super::{containers::list::sized_summary, images, volumes};
 use crate::json::Json;
@@ -23,7 +24,7 @@ use crate::{
 };
 
 pub async fn usage(With(state): With<State>, version: ApiVersion, params: Params) -> Result<Json<DiskUsage>, ApiError> {
-    let kinds: SortedSet<&str> = params.all("type").collect();
+    let kinds: BTreeSet<&str> = params.all("type").collect();
     if let Some(bad) = kinds.iter().find(|kind| !matches!(**kind, "container" | "image" | "volume" | "build-cache")) {
         return Err(ApiError::bad_request(format!("unknown object type: {bad}")));
     }
@@ -160,7 +161,7 @@ async fn volumes_usage(state: &State) -> Result<(Vec<Volume>, Usage<Volume>), Ap
             let size = volumes.size(&volume.name).map_or(-1, signed);
             (volume, size)
         };
-        Ok(volumes.list().into_iter().map(sized).collect_vec())
+        Ok(volumes.list().into_iter().map(sized).collect::<Vec<_>>())
     })
     .await?;
     let mut sum = Usage { total_count: signed(sized.len() as u64), ..Usage::default() };

@@ -7,7 +7,6 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use hoist_engine::{AttachOptions, ExecSpec, TerminalSize};
-use hoist_toolbox::Collect;
 
 use super::containers::lifecycle::terminal_size;
 use crate::json::Json;
@@ -132,7 +131,7 @@ pub async fn inspect(With(state): With<State>, Path(id): Path<String>) -> Result
         process_config: ProcessConfig {
             tty: info.spec.tty,
             entrypoint: argv.next().unwrap_or_default(),
-            arguments: argv.collect_vec(),
+            arguments: argv.collect(),
             privileged: info.spec.privileged,
             user: info.spec.user.unwrap_or_default(),
         },

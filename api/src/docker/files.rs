@@ -1,6 +1,6 @@
 //! `/secrets` and `/configs`.
 
-use std::str::FromStr;
+use std::{collections::BTreeMap, str::FromStr};
 
 use axum::{
     extract::{Path, State as With},
@@ -10,7 +10,6 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hoist_engine::Actor;
 use hoist_manager::control::{FileChange, StoredFile};
 use hoist_proto::spec::DriverChoice;
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::json::Json;
 use crate::{
@@ -33,7 +32,7 @@ pub async fn list<T: StoredFile>(With(state): With<State>, params: Params) -> Re
             && filters.any("names", |value| file.name() == value)
             && filters.labels(file.labels())
     };
-    Ok(Json(state.control()?.files::<T>().iter().filter(|file| fits(file)).map(|file| show(&**file)).collect_vec()))
+    Ok(Json(state.control()?.files::<T>().iter().filter(|file| fits(file)).map(|file| show(&**file)).collect()))
 }
 
 pub async fn inspect<T: StoredFile>(
@@ -127,7 +126,7 @@ where
     let name = state.control()?.file::<T>(&id)?.name().to_owned();
     let (new, services) = state.control()?.rotate_file::<T>(&id, data).await?;
     publish::<T>(&state, "update", &new.to_string(), &name);
-    Ok(Json(dto::Rotated { id: new.to_string(), services: services.iter().map(ToString::to_string).collect_vec() }))
+    Ok(Json(dto::Rotated { id: new.to_string(), services: services.iter().map(ToString::to_string).collect() }))
 }
 
 pub async fn remove<T: StoredFile>(With(state): With<State>, Path(id): Path<String>) -> Result<StatusCode, ApiError>
@@ -141,6 +140,6 @@ where
 }
 
 fn publish<T: StoredFile>(state: &State, action: &str, id: &str, name: &str) {
-    let attributes = SortedMap::from([("name".to_owned(), name.to_owned())]);
+    let attributes = BTreeMap::from([("name".to_owned(), name.to_owned())]);
     state.engine.events().publish(T::WORD, action, Actor { id: id.to_owned(), attributes });
 }

@@ -1,8 +1,10 @@
 //! `GET /info`.
 
+use std::collections::BTreeMap;
+
 use axum::extract::State as With;
 use hoist_engine::{ListOptions, OciRuntime, Status};
-use hoist_toolbox::{Collect, SortedMap, blocking};
+use hoist_toolbox::blocking;
 
 use super::ping;
 use crate::json::Json;
@@ -30,7 +32,7 @@ pub async fn info(
     let facts = state.facts();
     let runtimes = state.engine.runtimes();
     let default_runtime = versioned.runtime(runtimes.default_name()).to_owned();
-    let mut known_runtimes: SortedMap<String, RuntimeInfo> =
+    let mut known_runtimes: BTreeMap<String, RuntimeInfo> =
         runtimes.list().into_iter().map(|(name, runtime)| (name, runtime_info(runtime))).collect();
     if let Some(own) = known_runtimes.get(runtimes.default_name()).cloned() {
         known_runtimes.entry(default_runtime.clone()).or_insert(own);
@@ -52,7 +54,7 @@ pub async fn info(
         driver: "overlay2".to_owned(),
         driver_status: std::iter::once(("Supports d_type".to_owned(), "true".to_owned()))
             .chain(facts.rootless.iter().map(|mapping| ("User IDs".to_owned(), mapping.clone())))
-            .collect_vec(),
+            .collect(),
         plugins: Plugins {
             volume: vec!["local".to_owned()],
             network: ["bridge", "host", "ipvlan", "macvlan", "null"].map(str::to_owned).to_vec(),
@@ -114,7 +116,7 @@ pub async fn info(
             .address_pools
             .iter()
             .map(|(base, size)| AddressPool { base: base.clone(), size: *size })
-            .collect_vec(),
+            .collect(),
         firewall_backend: (version >= ApiVersion(1, 49)).then(|| Firewall { driver: "nftables".to_owned() }),
         cdi_spec_dirs: devices.spec_dirs,
         discovered_devices: (version >= ApiVersion(1, 50)).then_some(devices.discovered),
@@ -126,7 +128,7 @@ pub async fn info(
             .into_iter()
             .chain(devices.warnings)
             .chain(state.engine.selinux_warning().map(str::to_owned))
-            .collect_vec(),
+            .collect(),
     }))
 }
 
@@ -145,7 +147,7 @@ struct Devices {
 /// Lists CDI devices by every name that requests may use, and counts declared devices by kind.
 async fn devices(state: &State) -> Result<Devices, ApiError> {
     let devices = state.engine.devices().clone();
-    let spec_dirs = devices.spec_dirs().iter().map(|dir| dir.to_string_lossy().into_owned()).collect_vec();
+    let spec_dirs = devices.spec_dirs().iter().map(|dir| dir.to_string_lossy().into_owned()).collect();
     let inventory = blocking(move || devices.inventory()).await;
     let (mut discovered, mut generic) = (Vec::new(), Vec::new());
     for kind in &inventory.kinds {
@@ -172,13 +174,13 @@ fn proxy(name: &str) -> String {
 fn registries(insecure: &[String], mirrors: &[String]) -> RegistryConfig {
     let (networks, hosts): (Vec<&String>, Vec<&String>) = insecure.iter().partition(|entry| entry.contains('/'));
     let own = IndexInfo { name: "docker.io".to_owned(), mirrors: mirrors.to_vec(), secure: true, official: true };
-    let mut index_configs = SortedMap::from([("docker.io".to_owned(), own)]);
+    let mut index_configs = BTreeMap::from([("docker.io".to_owned(), own)]);
     for host in hosts {
         index_configs.insert(host.clone(), IndexInfo { name: host.clone(), ..IndexInfo::default() });
     }
     let loopback = ["::1/128".to_owned(), "127.0.0.0/8".to_owned()];
     RegistryConfig {
-        insecure_registry_cidrs: networks.into_iter().cloned().chain(loopback).collect_vec(),
+        insecure_registry_cidrs: networks.into_iter().cloned().chain(loopback).collect(),
         index_configs,
         mirrors: mirrors.to_vec(),
     }
@@ -224,7 +226,7 @@ impl Host {
             // Lines of `name hierarchy cgroups enabled`.
             let table = read("/proc/cgroups");
             let names = table.lines().filter(|line| line.ends_with('1')).filter_map(|line| line.split('\t').next());
-            (names.collect_vec().join(" "), "1")
+            (names.collect::<Vec<_>>().join(" "), "1")
         } else {
             (unified, "2")
         };

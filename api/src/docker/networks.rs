@@ -4,6 +4,8 @@ mod spanning;
 
 pub use spanning::to_leader;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use axum::{
     extract::{Path, State as With},
     http::StatusCode,
@@ -11,7 +13,6 @@ use axum::{
 use hoist_engine::Actor;
 use hoist_network::{Endpoint, Network, Subnet};
 use hoist_proto::spec::{IpamPool, IpamSpec, NetworkSpec, OVERLAY};
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use crate::json::Json;
 use crate::{
@@ -134,7 +135,7 @@ fn show(network: &Network) -> dto::Network {
         ingress: spec.ingress,
         config_from: dto::ConfigFrom { network: spec.config_from.clone().unwrap_or_default() },
         config_only: spec.config_only,
-        containers: SortedMap::new(),
+        containers: BTreeMap::new(),
         options: spec.options.clone(),
         labels: spec.labels.clone(),
     }
@@ -150,7 +151,7 @@ fn show_ipam(spec: &IpamSpec, pools: &[IpamPool]) -> dto::Ipam {
     dto::Ipam {
         driver: if spec.driver.is_empty() { "default".to_owned() } else { spec.driver.clone() },
         options: (!spec.options.is_empty()).then(|| spec.options.clone()),
-        config: pools.iter().map(config).collect_vec(),
+        config: pools.iter().map(config).collect(),
     }
 }
 
@@ -195,7 +196,7 @@ fn spec(body: dto::Create) -> Result<NetworkSpec, ApiError> {
     };
     let mut pools = Vec::new();
     for pool in ipam.config {
-        let mut aux_addresses = SortedMap::new();
+        let mut aux_addresses = BTreeMap::new();
         for (name, address) in pool.auxiliary {
             aux_addresses.insert(name, parse("auxiliary address", &address)?);
         }
@@ -230,7 +231,7 @@ fn spec(body: dto::Create) -> Result<NetworkSpec, ApiError> {
 }
 
 fn publish(state: &State, action: &str, network: &Network) {
-    let attributes = SortedMap::from([
+    let attributes = BTreeMap::from([
         ("name".to_owned(), network.spec.name.clone()),
         ("type".to_owned(), driver(network).to_owned()),
     ]);
@@ -272,7 +273,7 @@ pub async fn disconnect(
 pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<dto::Pruned>, ApiError> {
     let filters = params.filters()?.only(&["label", "label!", "until"])?;
     let until = filters.until(state.now())?;
-    let used: SortedSet<String> = attached(&state).await?;
+    let used: BTreeSet<String> = attached(&state).await?;
     let mut deleted = Vec::new();
     let wide = spanning::all(&state);
     // The routing mesh's network is kept even if it is unused: services that publish ports will need it.
@@ -296,13 +297,13 @@ pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<dto:
             deleted.push(network.spec.name);
         }
     }
-    let attributes = SortedMap::from([("reclaimed".to_owned(), "0".to_owned())]);
+    let attributes = BTreeMap::from([("reclaimed".to_owned(), "0".to_owned())]);
     state.engine.events().publish("network", "prune", Actor { id: String::new(), attributes });
     Ok(Json(dto::Pruned { networks_deleted: (!deleted.is_empty()).then_some(deleted) }))
 }
 
 /// Returns the networks, by name or id, that containers will use when they start.
-async fn attached(state: &State) -> Result<SortedSet<String>, ApiError> {
+async fn attached(state: &State) -> Result<BTreeSet<String>, ApiError> {
     let options = hoist_engine::ListOptions { all: true, ..hoist_engine::ListOptions::default() };
     let containers = state.engine.list(options).await?;
     Ok(containers.into_iter().flat_map(|one| one.spec.networks).map(|network| network.network).collect())

@@ -6,7 +6,6 @@ use axum::{
 };
 use hoist_engine::Actor;
 use hoist_proto::spec::Node;
-use hoist_toolbox::Collect;
 use serde_json::Value;
 
 use super::swarm::manager;
@@ -31,7 +30,7 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<V
             })
     };
     let nodes = control.nodes();
-    Ok(Json(nodes.iter().filter(|node| fits(node)).map(|node| translate::node(node, leader)).collect_vec()))
+    Ok(Json(nodes.iter().filter(|node| fits(node)).map(|node| translate::node(node, leader)).collect()))
 }
 
 /// Returns this node's id for `self`, and other names unchanged.

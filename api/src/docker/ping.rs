@@ -1,10 +1,11 @@
 //! `/_ping` and `/version`.
 
+use std::collections::BTreeMap;
+
 use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, header},
     response::IntoResponse,
 };
-use hoist_toolbox::SortedMap;
 
 use crate::json::Json;
 use crate::{
@@ -28,7 +29,7 @@ pub async fn ping() -> impl IntoResponse {
 /// `GET /version`.
 pub async fn version() -> Json<Version> {
     let kernel = kernel();
-    let details = SortedMap::from([
+    let details = BTreeMap::from([
         ("ApiVersion".to_owned(), ApiVersion::NEWEST.to_string()),
         ("MinAPIVersion".to_owned(), ApiVersion::OLDEST.to_string()),
         ("Os".to_owned(), "linux".to_owned()),

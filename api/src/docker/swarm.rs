@@ -4,7 +4,6 @@ use axum::{extract::State as With, http::StatusCode};
 use hoist_link::UnlockKey;
 use hoist_manager::control::{Control, ControlError};
 use hoist_proto::spec::ClusterSpec;
-use hoist_toolbox::Collect;
 use serde_json::{Value, json};
 
 use crate::json::Json;
@@ -227,7 +226,7 @@ pub fn told(state: &State) -> Swarm {
     }
     let managers = told.managers.into_iter();
     swarm.remote_managers =
-        Some(managers.map(|one| RemoteManager { node_id: one.node_id, addr: one.address }).collect_vec());
+        Some(managers.map(|one| RemoteManager { node_id: one.node_id, addr: one.address }).collect());
     if let Some(control) = state.member.control() {
         let nodes = control.nodes();
         swarm.nodes = nodes.len();

@@ -1,6 +1,6 @@
 //! `/tasks`.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::extract::{Path, State as With};
 use hoist_manager::control::Control;
@@ -8,7 +8,6 @@ use hoist_proto::{
     id::{NetworkId, ServiceId},
     spec::{ClusterNetwork, Service, Task, TaskState},
 };
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::json::Json;
 use crate::{
@@ -37,14 +36,14 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
         .get("service")
         .iter()
         .map(|name| control.service(name).map(|service| service.id.clone()))
-        .try_collect_vec()?;
-    let nodes = filters.get("node").iter().map(|name| control.node_id(name)).try_collect_vec()?;
+        .collect::<Result<_, _>>()?;
+    let nodes = filters.get("node").iter().map(|name| control.node_id(name)).collect::<Result<Vec<_>, _>>()?;
     let all = if services.is_empty() {
         control.tasks()
     } else {
-        services.iter().flat_map(|service| control.tasks_of(service)).collect_vec()
+        services.iter().flat_map(|service| control.tasks_of(service)).collect()
     };
-    let known: SortedMap<ServiceId, Arc<Service>> =
+    let known: BTreeMap<ServiceId, Arc<Service>> =
         control.services().into_iter().map(|service| (service.id.clone(), service)).collect();
     let fits = |task: &Arc<Task>| {
         let service = known.get(&task.service);
@@ -56,16 +55,16 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
     let networks = networks(&control);
     let is_job = |task: &Task| known.get(&task.service).is_some_and(|service| service.spec.mode.is_job());
     let shown = all.iter().filter(|task| fits(task)).map(|task| task::task(task, is_job(task), &networks));
-    Ok(Json(shown.collect_vec()))
+    Ok(Json(shown.collect()))
 }
 
 /// Returns the networks that tasks can use, by id.
-fn networks(control: &Control) -> SortedMap<NetworkId, Arc<ClusterNetwork>> {
+fn networks(control: &Control) -> BTreeMap<NetworkId, Arc<ClusterNetwork>> {
     control.networks().into_iter().map(|network| (network.id.clone(), network)).collect()
 }
 
 fn fits(task: &Task, service: Option<&Service>, filters: &Filters) -> bool {
-    let none = SortedMap::new();
+    let none = BTreeMap::new();
     let labels = service.map_or(&none, |service| &service.spec.labels);
     let desired = |wanted: &String| match wanted.as_str() {
         "running" => task.desired <= TaskState::Running,

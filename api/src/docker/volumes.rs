@@ -1,12 +1,13 @@
 //! `/volumes`.
 
+use std::collections::BTreeMap;
+
 use axum::{
     extract::{Path, State as With},
     http::StatusCode,
 };
 use hoist_engine::Actor;
 use hoist_proto::spec::VolumeSpec;
-use hoist_toolbox::{Collect, SortedMap};
 use hoist_volume::{PruneOptions, Volume, Volumes};
 
 use crate::json::Json;
@@ -34,7 +35,7 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<dto::
             && filters.labels(&volume.labels)
             && dangling.is_none_or(|dangling| volume.users.is_empty() == dangling)
     };
-    let volumes = volumes.iter().filter(|volume| fits(volume)).map(show).collect_vec();
+    let volumes = volumes.iter().filter(|volume| fits(volume)).map(show).collect();
     Ok(Json(dto::VolumeList { volumes, warnings: None }))
 }
 
@@ -68,12 +69,12 @@ pub async fn create(
     })
     .await?;
     if !existed {
-        publish(&state, "create", &volume.name, SortedMap::from([("driver".to_owned(), volume.driver.clone())]));
+        publish(&state, "create", &volume.name, BTreeMap::from([("driver".to_owned(), volume.driver.clone())]));
     }
     Ok((StatusCode::CREATED, Json(show(&volume))))
 }
 
-fn publish(state: &State, action: &str, name: &str, attributes: SortedMap<String, String>) {
+fn publish(state: &State, action: &str, name: &str, attributes: BTreeMap<String, String>) {
     state.engine.events().publish("volume", action, Actor { id: name.to_owned(), attributes });
 }
 
@@ -103,7 +104,7 @@ pub async fn remove(
     match removed {
         Ok(driver) => {
             forget(&state, std::slice::from_ref(&name)).await;
-            publish(&state, "destroy", &name, SortedMap::from([("driver".to_owned(), driver)]));
+            publish(&state, "destroy", &name, BTreeMap::from([("driver".to_owned(), driver)]));
         }
         // With `force`, a missing volume is not an error.
         Err(err) if err.status == StatusCode::NOT_FOUND && params.flag("force") => {}
@@ -136,9 +137,9 @@ pub async fn prune(
     let report = with_volumes(&state, move |volumes| volumes.prune(&options)).await?;
     forget(&state, &report.removed).await;
     for name in &report.removed {
-        publish(&state, "destroy", name, SortedMap::from([("driver".to_owned(), "local".to_owned())]));
+        publish(&state, "destroy", name, BTreeMap::from([("driver".to_owned(), "local".to_owned())]));
     }
-    publish(&state, "prune", "", SortedMap::from([("reclaimed".to_owned(), report.reclaimed.to_string())]));
+    publish(&state, "prune", "", BTreeMap::from([("reclaimed".to_owned(), report.reclaimed.to_string())]));
     Ok(Json(dto::Pruned {
         volumes_deleted: (!report.removed.is_empty()).then_some(report.removed),
         space_reclaimed: report.reclaimed,

@@ -1,6 +1,6 @@
 //! `/hoist/v1/build`: receives the changed files of contexts, reports builds as JSON lines, and returns their results.
 
-use std::{os::fd::AsFd, sync::Arc};
+use std::{collections::BTreeMap, os::fd::AsFd, sync::Arc};
 
 use axum::{
     body::Body,
@@ -18,10 +18,9 @@ use hoist_build::{
     },
 };
 use hoist_image::archive::{ArchiveOptions, archive as pack};
+use hoist_toolbox::blocking;
 use hoist_toolbox::json;
-use hoist_toolbox::task;
-use hoist_toolbox::{DeserializeFields, SortedMap, blocking};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio_util::io::SyncIoBridge;
 
 use crate::body::ExactBody;
@@ -216,7 +215,7 @@ pub async fn login(
 pub async fn checks(state: &State, order: &BuildOrder) -> Result<(Vec<check::Warning>, bool), BuildFailure> {
     let (file, global, plan) = build::plan(order).map_err(mistake)?;
     let ignore = IgnoreFile::parse(".dockerignore", &order.ignore).map_err(mistake)?;
-    let mut known = SortedMap::new();
+    let mut known = BTreeMap::new();
     for stage in &plan.stages {
         if let dockerfile::Origin::Image { reference, .. } = &stage.base
             && let Ok(image) = state.engine.images().get(reference).await
@@ -255,7 +254,7 @@ pub async fn output(With(state): With<State>, Path((id, index)): Path<(String, u
     let meta = fs_err::tokio::metadata(&path).await.map_err(|error| ApiError::internal(error.to_string()))?;
     if meta.is_dir() {
         let (writer, ours) = tokio::io::duplex(256 << 10);
-        let work = task::spawn_blocking(move || {
+        let work = tokio::task::spawn_blocking(move || {
             let _kept = scratch;
             let root = std::fs::File::open(&path)?;
             let options = ArchiveOptions { name: b"output".to_vec(), ..ArchiveOptions::default() };
@@ -284,7 +283,7 @@ pub async fn cache(With(state): With<State>) -> Result<Json<Vec<CacheEntry>>, Ap
 }
 
 /// The body of `POST /hoist/v1/build/prune`.
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct PruneOrder {
     all: bool,

@@ -2,7 +2,7 @@
 
 mod nodes;
 
-use std::os::unix::fs::MetadataExt;
+use std::{collections::BTreeMap, os::unix::fs::MetadataExt};
 
 use axum::{
     body::Body,
@@ -12,9 +12,9 @@ use axum::{
 };
 use hoist_device::{Device, Kind};
 use hoist_proto::spec::{DeviceFigures, DeviceProcess, DeviceUse};
-use hoist_toolbox::{Collect, DeserializeFields, json};
-use hoist_toolbox::{SortedMap, blocking};
-use serde::Serialize;
+use hoist_toolbox::blocking;
+use hoist_toolbox::json;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::json::Json;
@@ -43,7 +43,7 @@ struct Shown {
     mig_profile: String,
     parent: String,
     numa_node: Option<u32>,
-    links: SortedMap<String, u32>,
+    links: BTreeMap<String, u32>,
     shares: u32,
     set_aside: Option<String>,
     /// Whether it was set aside because of a fault.
@@ -150,7 +150,7 @@ async fn show(state: &State, kind: &Kind, device: &Device, node: &str, figures: 
         });
     }
     let processes =
-        figures.iter().flat_map(|figures| &figures.processes).map(|process| who(process, &holders)).collect_vec();
+        figures.iter().flat_map(|figures| &figures.processes).map(|process| who(process, &holders)).collect();
     let facts = device.facts.clone();
     Shown {
         kind: kind.name.clone(),
@@ -175,7 +175,7 @@ async fn show(state: &State, kind: &Kind, device: &Device, node: &str, figures: 
         node: node.to_owned(),
         figures,
         processes,
-        nodes: device.edits.device_nodes.iter().map(|node| node.host().to_owned()).collect_vec(),
+        nodes: device.edits.device_nodes.iter().map(|node| node.host().to_owned()).collect(),
         holders,
     }
 }
@@ -200,7 +200,7 @@ fn who(process: &DeviceProcess, holders: &[Holder]) -> Process {
 }
 
 /// The body of the requests that set a device aside and return it.
-#[derive(Debug, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct One {
     kind: String,

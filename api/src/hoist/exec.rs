@@ -4,8 +4,8 @@ use axum::{
     extract::{Request, State as With},
     response::Response,
 };
-use hoist_toolbox::DeserializeFields;
 use hyper::upgrade::OnUpgrade;
+use serde::Deserialize;
 
 use super::session::{self, Event, Gone, Order, Session};
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The body of the request.
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Exec {
     container: String,

@@ -1,5 +1,7 @@
 //! `/hoist/v1/jobs`, `/hoist/v1/queue` and `/hoist/v1/usage`.
 
+use std::collections::BTreeMap;
+
 use axum::{
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode},
@@ -8,7 +10,6 @@ use hoist_manager::control::Started;
 use hoist_proto::spec::{
     Cron, CronSpec, Job, JobChange, JobRequest, JobSpec, QueueNode, QueueSpec, Submitted, Task, UsageRow,
 };
-use hoist_toolbox::SortedMap;
 
 use crate::json::Json;
 use crate::{State, body::ExactBody, docker::auth, error::ApiError, params::Params, peer::Peer, proxy::said_on};
@@ -73,7 +74,7 @@ pub async fn start(
 }
 
 /// `GET /hoist/v1/crons`.
-pub async fn crons(With(state): With<State>, peer: Peer) -> Result<Json<SortedMap<String, Cron>>, ApiError> {
+pub async fn crons(With(state): With<State>, peer: Peer) -> Result<Json<BTreeMap<String, Cron>>, ApiError> {
     Ok(Json(state.control()?.crons(&peer.caller())))
 }
 

@@ -12,7 +12,6 @@ use axum::{extract::State as With, http::Uri};
 use futures_util::{StreamExt, future::join_all, stream};
 use hoist_engine::{Container, ErrorKind, ListOptions, LogEntry, LogSearch, StreamKind};
 use hoist_proto::{id::ContainerId, label, spec::Node};
-use hoist_toolbox::{Collect, Order};
 
 use crate::json::Json;
 use crate::{
@@ -43,7 +42,7 @@ pub async fn search(With(state): With<State>, params: Params, uri: Uri) -> Resul
     let mut found = here(&state, &params, &search).await?;
     if params.text("nodes") == Some("all") {
         add_others(&state, &mut found, &uri).await?;
-        found.lines.order_by(|a, b| b.time.cmp(&a.time));
+        found.lines.sort_by(|a, b| b.time.cmp(&a.time));
     }
     found.more |= found.lines.len() > limit;
     found.lines.truncate(limit);
@@ -62,7 +61,7 @@ struct Log {
 async fn here(state: &State, params: &Params, search: &Arc<LogSearch>) -> Result<Found, ApiError> {
     let labels = [("project", label::PROJECT), ("service", label::SERVICE)];
     let labels = labels.iter().filter_map(|(key, label)| params.text(key).map(|value| format!("{label}={value}")));
-    let options = ListOptions { all: true, labels: labels.collect_vec() };
+    let options = ListOptions { all: true, labels: labels.collect() };
     let log = |container: Container| Log {
         written: std::fs::metadata(&container.paths.log).and_then(|log| log.modified()).ok(),
         id: container.id,
@@ -75,7 +74,7 @@ async fn here(state: &State, params: &Params, search: &Arc<LogSearch>) -> Result
         containers.retain(|container| Some(&container.id) == id.as_ref());
     }
     // If the time does not suffice for all, the newest lines are searched.
-    containers.order_by_key(|container| std::cmp::Reverse(container.written));
+    containers.sort_by_key(|container| std::cmp::Reverse(container.written));
     let at_once = std::thread::available_parallelism().map_or(2, usize::from);
     let mut found = Found { logs: containers.len(), ..Found::default() };
     let one = |container: Log| {
@@ -85,7 +84,7 @@ async fn here(state: &State, params: &Params, search: &Arc<LogSearch>) -> Result
             (container, matches)
         }
     };
-    let searches = containers.into_iter().map(one).collect_vec();
+    let searches: Vec<_> = containers.into_iter().map(one).collect();
     let mut results = stream::iter(searches).buffer_unordered(at_once);
     while let Some((container, matches)) = results.next().await {
         match matches {
@@ -99,7 +98,7 @@ async fn here(state: &State, params: &Params, search: &Arc<LogSearch>) -> Result
             Err(error) => found.warnings.push(format!("cannot search the log of {}: {error}", container.name)),
         }
     }
-    found.lines.order_by(|a, b| b.time.cmp(&a.time));
+    found.lines.sort_by(|a, b| b.time.cmp(&a.time));
     Ok(found)
 }
 

@@ -9,8 +9,8 @@ use axum::{
 use hoist_engine::{AttachOptions, Created, Engine, EngineError, RemoveOptions, WaitCondition, WaitResult};
 use hoist_image::{Credentials, PullPolicy};
 use hoist_proto::spec::ContainerSpec;
-use hoist_toolbox::{Collect, DeserializeFields};
 use hyper::upgrade::OnUpgrade;
+use serde::Deserialize;
 
 use super::session::{self, Event, Gone, Order, Session};
 use crate::{
@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The body of the request.
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Run {
     name: String,
@@ -45,7 +45,7 @@ struct Run {
     console_size: Option<(u16, u16)>,
 }
 
-#[derive(Debug, Clone, Copy, Default, DeserializeFields)]
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(default)]
 struct Attach {
     stdin: bool,
@@ -123,7 +123,7 @@ impl Job {
         let id = made.id.to_string();
         let what = What { done: "started", kind: "container", name: id.clone() };
         self.state.history.add(self.state.now(), self.peer.clone(), what);
-        let warnings = self.warnings.iter().cloned().chain(made.warnings).collect_vec();
+        let warnings = self.warnings.iter().cloned().chain(made.warnings).collect();
         // The container runs even if the client disconnects before the start.
         let _ = session.tell(&Event::Created { id: id.clone(), warnings }).await;
         let last = self.start_and_wait(&mut session, &id).await;

@@ -1,7 +1,9 @@
 //! Metrics of devices that are measured, and of the containers that use them.
 
+use std::collections::BTreeSet;
+
 use hoist_proto::spec::{DeviceFigures, DeviceUse};
-use hoist_toolbox::{Collect, SortedSet, blocking};
+use hoist_toolbox::blocking;
 
 use super::Page;
 use crate::{State, error::ApiError};
@@ -53,7 +55,7 @@ pub(super) async fn write(page: &mut Page, state: &State) -> Result<(), ApiError
         return Ok(());
     }
     for (name, kind, help, value) in FIGURES {
-        let known = measured.iter().filter_map(|one| Some((one, value(&one.figures)?))).collect_vec();
+        let known: Vec<_> = measured.iter().filter_map(|one| Some((one, value(&one.figures)?))).collect();
         if known.is_empty() {
             continue;
         }
@@ -77,7 +79,7 @@ pub(super) async fn write(page: &mut Page, state: &State) -> Result<(), ApiError
 /// Writes the metrics of containers, labelled with their service, job and user if they have one.
 async fn holders(page: &mut Page, state: &State, inventory: &hoist_device::Inventory) {
     let devices = state.engine.devices();
-    let mut holders = SortedSet::new();
+    let mut holders = BTreeSet::new();
     for kind in &inventory.kinds {
         for device in &kind.devices {
             holders.extend(devices.holds(&kind.name, &device.name).into_iter().map(|hold| hold.holder));

@@ -8,7 +8,6 @@ use axum::{
     response::Response,
 };
 use hoist_proto::id::NodeId;
-use hoist_toolbox::task::Tracked;
 use hyper_util::rt::TokioIo;
 use tokio::io::DuplexStream;
 
@@ -53,7 +52,7 @@ pub async fn to_node(state: &State, node: &NodeId, mut request: Request) -> Resu
 pub async fn through(state: &State, stream: DuplexStream, mut request: Request) -> Result<Response, ApiError> {
     let lost = |error: hyper::Error| ApiError::unavailable(format!("lost the connection to the other node: {error}"));
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
-    state.tasks.start(async move {
+    state.tasks.spawn(async move {
         if let Err(error) = connection.with_upgrades().await {
             tracing::debug!("the connection of a forwarded request failed: {error}");
         }
@@ -77,7 +76,7 @@ pub async fn through(state: &State, stream: DuplexStream, mut request: Request) 
         && response.status() == axum::http::StatusCode::SWITCHING_PROTOCOLS
     {
         let theirs = hyper::upgrade::on(&mut response);
-        state.tasks.start(async move {
+        state.tasks.spawn(async move {
             if let (Ok(ours), Ok(theirs)) = tokio::join!(ours, theirs) {
                 let (mut ours, mut theirs) = (TokioIo::new(ours), TokioIo::new(theirs));
                 // Either side may close the connection.

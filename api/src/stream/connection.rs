@@ -15,7 +15,6 @@ use std::{
 
 use bytes::{Buf, BytesMut};
 use hoist_runtime::inherit::unread_by_peer;
-use hoist_toolbox::Collect;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, DuplexStream, ReadBuf},
     net::{TcpStream, UnixStream},
@@ -148,7 +147,7 @@ fn wants_older_form(head: &[u8]) -> bool {
     let mut words = lines.next().unwrap_or_default().split(' ');
     let (Some("POST"), Some(target)) = (words.next(), words.next()) else { return false };
     let path = target.split('?').next().unwrap_or_default();
-    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect_vec();
+    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let parts = match parts.as_slice() {
         [version, rest @ ..] if version.starts_with('v') && version.contains('.') => rest,
         all => all,

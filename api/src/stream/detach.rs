@@ -1,7 +1,5 @@
 //! Detects the keys that detach a client and leave the process running.
 
-use hoist_toolbox::Collect;
-
 use crate::error::ApiError;
 
 /// A sequence of keys to detect.
@@ -40,7 +38,7 @@ impl DetachKeys {
             };
             code.ok_or_else(|| ApiError::bad_request(format!("invalid detach keys ({text}): unknown key {key:?}")))
         });
-        Ok(Self { keys: keys.try_collect_vec()?, matched: 0 })
+        Ok(Self { keys: keys.collect::<Result<_, _>>()?, matched: 0 })
     }
 
     /// Passes on input that is not part of the sequence; returns true once the sequence is complete.

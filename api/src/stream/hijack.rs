@@ -8,8 +8,7 @@ use axum::{
     http::{HeaderMap, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use futures_util::TryStreamExt;
-use hoist_toolbox::task::{Boxed, Tracked};
+use futures_util::{TryStreamExt, future::BoxFuture};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -32,7 +31,7 @@ pub struct Hijack {
     body: Body,
 }
 
-type Talk = Box<dyn FnOnce(Taken) -> Boxed<()> + Send>;
+type Talk = Box<dyn FnOnce(Taken) -> BoxFuture<'static, ()> + Send>;
 
 /// The buffer size if a request has no upgrade, and its response's body is used instead.
 const BUFFER: usize = 64 << 10;
@@ -72,11 +71,11 @@ impl Hijack {
         let Some((upgrade, name)) = self.upgrade else {
             let (ours, theirs) = tokio::io::simplex(BUFFER);
             let reader = StreamReader::new(self.body.into_data_stream().map_err(std::io::Error::other));
-            tasks.start(talk(Taken { reader: Box::pin(reader), writer: Box::pin(theirs) }));
+            tasks.spawn(talk(Taken { reader: Box::pin(reader), writer: Box::pin(theirs) }));
             return ([kind], Body::from_stream(ReaderStream::new(ours))).into_response();
         };
         let ours = name == OURS;
-        tasks.start(async move {
+        tasks.spawn(async move {
             match upgrade.await {
                 Ok(upgraded) => {
                     let parts = match upgraded.downcast::<TokioIo<Connection>>() {

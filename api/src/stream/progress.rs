@@ -15,7 +15,6 @@ use axum::{
 };
 use bytes::Bytes;
 use hoist_image::{Phase, PullEvent};
-use hoist_toolbox::Collect;
 use tokio::sync::Notify;
 
 use crate::{
@@ -137,7 +136,7 @@ pub async fn respond<T: Send + 'static>(
     early.extend(board.take().into_iter().filter(|_| ended.is_some()));
     let shown = move |events: Vec<PullEvent>| {
         let keep = |event: &PullEvent| !quiet || matches!(event, PullEvent::Status { .. });
-        events.into_iter().filter(keep).map(line).collect_vec()
+        events.into_iter().filter(keep).map(line).collect::<Vec<_>>()
     };
     let lines = async_stream::stream! {
         yield Ok::<_, Infallible>(encode(shown(early)));

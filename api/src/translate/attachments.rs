@@ -1,25 +1,24 @@
 //! The networks of a task with its addresses there, in the format that reverse proxies read.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use hoist_proto::{
     id::NetworkId,
     spec::{ClusterNetwork, IpamPool, Task},
 };
-use hoist_toolbox::{Collect, SortedMap};
 use serde_json::{Value, json};
 
 use super::time;
 
 /// Returns a task's `NetworksAttachments`: one for each network that spans nodes, including the routing mesh's.
-pub fn attachments(task: &Task, networks: &SortedMap<NetworkId, Arc<ClusterNetwork>>) -> Vec<Value> {
+pub fn attachments(task: &Task, networks: &BTreeMap<NetworkId, Arc<ClusterNetwork>>) -> Vec<Value> {
     let known = task.addresses.iter().filter_map(|given| Some((given, networks.get(&given.network)?)));
     let one = |(given, network): (&hoist_proto::spec::NetworkAddresses, &Arc<ClusterNetwork>)| {
         let pools = network.allocation.as_ref().map_or(&network.spec.ipam.pools, |allocation| &allocation.pools);
-        let addresses: Vec<String> = given.addresses.iter().map(|address| with_prefix(*address, pools)).collect_vec();
+        let addresses: Vec<String> = given.addresses.iter().map(|address| with_prefix(*address, pools)).collect();
         json!({ "Network": show(network, pools), "Addresses": addresses })
     };
-    known.map(one).collect_vec()
+    known.map(one).collect()
 }
 
 /// Formats an address with the prefix length of its subnet, such as `10.0.1.3/24`.
@@ -39,8 +38,8 @@ fn show(network: &ClusterNetwork, pools: &[IpamPool]) -> Value {
         let gateway = pool.gateway.map(|address| address.to_string());
         json!({ "Subnet": pool.subnet.clone().unwrap_or_default(), "Gateway": gateway.unwrap_or_default() })
     };
-    let configs: Vec<Value> = pools.iter().map(config).collect_vec();
-    let asked: Vec<Value> = spec.ipam.pools.iter().map(config).collect_vec();
+    let configs: Vec<Value> = pools.iter().map(config).collect();
+    let asked: Vec<Value> = spec.ipam.pools.iter().map(config).collect();
     let mut options = spec.options.clone();
     if let Some(allocation) = &network.allocation {
         let list = options.entry("com.docker.network.driver.overlay.vxlanid_list".to_owned());

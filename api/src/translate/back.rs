@@ -1,10 +1,11 @@
 //! Converts a container's spec to `Config` and `HostConfig`, as Docker's inspect shows them.
 
+use std::collections::BTreeMap;
+
 use hoist_engine::Container;
 use hoist_proto::spec::{
     ContainerSpec, Mount, MountKind, NamespaceMode, NetworkMode, Noted, PortSpec, RestartPolicy, SeccompChoice,
 };
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::{
     dto::{
@@ -44,7 +45,7 @@ pub fn config(container: &Container, version: ApiVersion) -> Config {
     // says so.
     let unsaid = || Noted { attached: [spec.open_stdin && spec.stdin_once, true, true], ..Noted::default() };
     let noted = spec.noted.clone().unwrap_or_else(unsaid);
-    let volumes: SortedMap<String, Empty> = effective
+    let volumes: BTreeMap<String, Empty> = effective
         .volumes
         .iter()
         .chain(spec.mounts.iter().filter(|mount| is_anonymous(mount)).map(|mount| &mount.target))
@@ -107,7 +108,9 @@ pub fn host_config(spec: &ContainerSpec) -> HostConfig {
         dns: spec.dns.clone(),
         dns_options: spec.dns_options.clone(),
         dns_search: spec.dns_search.clone(),
-        extra_hosts: list(&spec.extra_hosts.iter().map(|(name, address)| format!("{name}:{address}")).collect_vec()),
+        extra_hosts: list(
+            &spec.extra_hosts.iter().map(|(name, address)| format!("{name}:{address}")).collect::<Vec<_>>(),
+        ),
         group_add: list(&spec.group_add),
         ipc_mode: namespace(&spec.namespaces.ipc, "private"),
         links: list(&spec.links),
@@ -130,7 +133,7 @@ pub fn host_config(spec: &ContainerSpec) -> HostConfig {
                 .ulimits
                 .iter()
                 .map(|limit| dto::Ulimit { name: limit.name.clone(), hard: limit.hard, soft: limit.soft })
-                .collect_vec(),
+                .collect::<Vec<_>>(),
         ),
         ..HostConfig::default()
     };
@@ -143,7 +146,7 @@ pub fn host_config(spec: &ContainerSpec) -> HostConfig {
 fn resources(host: &mut HostConfig, spec: &ContainerSpec) {
     let limits = &spec.resources;
     let throttle = |list: &[(String, u64)]| {
-        Some(list.iter().map(|(path, rate)| dto::ThrottleDevice { path: path.clone(), rate: *rate }).collect_vec())
+        Some(list.iter().map(|(path, rate)| dto::ThrottleDevice { path: path.clone(), rate: *rate }).collect())
     };
     host.nano_cpus = limits.nano_cpus.map_or(0, signed);
     host.cpu_shares = limits.cpu_shares.map_or(0, signed);
@@ -164,7 +167,7 @@ fn resources(host: &mut HostConfig, spec: &ContainerSpec) {
             .blkio_weight_device
             .iter()
             .map(|(path, weight)| dto::WeightDevice { path: path.clone(), weight: *weight })
-            .collect_vec(),
+            .collect(),
     );
     host.blkio_device_read_bps = throttle(&limits.device_read_bps);
     host.blkio_device_write_bps = throttle(&limits.device_write_bps);
@@ -176,7 +179,7 @@ fn resources(host: &mut HostConfig, spec: &ContainerSpec) {
         path_in_container: device.container.clone(),
         cgroup_permissions: device.permissions.clone(),
     };
-    host.devices = Some(limits.devices.iter().map(device).collect_vec());
+    host.devices = Some(limits.devices.iter().map(device).collect());
     host.device_cgroup_rules = list(&limits.device_cgroup_rules);
     let request = |request: &hoist_proto::spec::DeviceRequest| dto::DeviceRequest {
         driver: request.driver.clone().unwrap_or_default(),
@@ -185,7 +188,7 @@ fn resources(host: &mut HostConfig, spec: &ContainerSpec) {
         capabilities: list(&request.capabilities),
         options: request.options.clone(),
     };
-    host.device_requests = list(&limits.device_requests.iter().map(request).collect_vec());
+    host.device_requests = list(&limits.device_requests.iter().map(request).collect::<Vec<_>>());
 }
 
 /// Distributes mounts over the fields that Docker's clients use for them: `Binds`, `Tmpfs` and `Mounts`.
@@ -286,11 +289,7 @@ pub(super) fn as_object(mount: &Mount) -> mounts::Mount {
     let tmpfs = mounts::TmpfsOptions {
         size_bytes: mount.tmpfs_size.map_or(0, signed),
         mode: mount.tmpfs_mode.map_or(0, i64::from),
-        options: mount
-            .tmpfs_options
-            .iter()
-            .map(|option| option.splitn(2, '=').map(str::to_owned).collect_vec())
-            .collect_vec(),
+        options: mount.tmpfs_options.iter().map(|option| option.splitn(2, '=').map(str::to_owned).collect()).collect(),
     };
     let image = mounts::ImageOptions { subpath };
     let kind = mount.kind;
@@ -326,7 +325,7 @@ fn paths(host: &mut HostConfig, spec: &ContainerSpec) {
     let shown = |given: &Option<Vec<String>>, default: &[&str]| match given {
         Some(list) => Some(list.clone()),
         None if open => None,
-        None => Some(default.iter().map(|path| (*path).to_owned()).collect_vec()),
+        None => Some(default.iter().map(|path| (*path).to_owned()).collect()),
     };
     host.masked_paths = shown(&security.masked_paths, &MASKED);
     host.readonly_paths = shown(&security.readonly_paths, &READONLY);
@@ -441,7 +440,7 @@ mod tests {
         assert_eq!(host.network_mode, "web");
         assert_eq!(host.masked_paths, Some(vec![]));
         assert_eq!(host.readonly_paths.as_ref().map(Vec::len), Some(5));
-        let volumes: SortedMap<String, Empty> = [("/anon".to_owned(), Empty {})].into();
+        let volumes: BTreeMap<String, Empty> = [("/anon".to_owned(), Empty {})].into();
         let again = serde_json::json!({"Image": "x", "HostConfig": host, "Volumes": volumes}).to_string();
         let mut again = ask(&again);
         // Defaults are shown explicitly, and requesting them is the same as leaving them out.

@@ -1,12 +1,13 @@
 //! Converts a container to the formats of inspect and lists.
 
+use std::collections::BTreeMap;
+
 use hoist_engine::{Container, HealthStatus, State, Status};
 use hoist_network::Endpoint;
 use hoist_proto::{
     clock::Timestamp,
     spec::{NetworkAttachment, NetworkMode},
 };
-use hoist_toolbox::{Collect, Order, SortedMap};
 
 use super::{back, time};
 use crate::{
@@ -27,7 +28,7 @@ pub fn inspect(container: &Container, version: ApiVersion) -> Inspect {
         id: container.id.to_string(),
         created: time::moment(Some(container.created)),
         path: argv.next().unwrap_or_default(),
-        args: argv.collect_vec(),
+        args: argv.collect(),
         state: state(&container.state),
         image: container.image_id.clone(),
         resolv_conf_path: show(&container.paths.resolv_conf),
@@ -41,9 +42,10 @@ pub fn inspect(container: &Container, version: ApiVersion) -> Inspect {
         mount_label: container.selinux.mount.clone(),
         process_label: container.selinux.process.clone(),
         app_armor_profile: container.spec.security.apparmor.clone().unwrap_or_default(),
-        exec_ids: Some(container.execs.iter().map(ToString::to_string).collect_vec()).filter(|ids| !ids.is_empty()),
+        exec_ids: Some(container.execs.iter().map(ToString::to_string).collect::<Vec<_>>())
+            .filter(|ids| !ids.is_empty()),
         host_config: back::host_config(&container.spec),
-        graph_driver: dto::GraphDriver { name: "overlay2".to_owned(), data: SortedMap::new() },
+        graph_driver: dto::GraphDriver { name: "overlay2".to_owned(), data: BTreeMap::new() },
         size_rw: None,
         size_root_fs: None,
         mounts: mounts(container),
@@ -83,7 +85,7 @@ fn state(state: &State) -> dto::State {
                     exit_code: result.exit_code,
                     output: result.output.clone(),
                 })
-                .collect_vec(),
+                .collect(),
         }),
     }
 }
@@ -111,7 +113,7 @@ pub fn mounts(container: &Container) -> Vec<MountPoint> {
             rw: mount.read_write,
             propagation: mount.propagation.clone(),
         })
-        .collect_vec()
+        .collect()
 }
 
 /// Returns the exposed ports, and where they are published.
@@ -131,14 +133,14 @@ pub fn ports(container: &Container) -> PortMap {
 }
 
 /// Returns the connections by network: the requested settings, completed with the actual ones.
-pub fn networks(container: &Container, version: ApiVersion) -> SortedMap<String, EndpointSettings> {
+pub fn networks(container: &Container, version: ApiVersion) -> BTreeMap<String, EndpointSettings> {
     let alone = match &container.spec.network_mode {
         NetworkMode::None => Some("none"),
         NetworkMode::Host => Some("host"),
-        NetworkMode::Container(_) => return SortedMap::new(),
+        NetworkMode::Container(_) => return BTreeMap::new(),
         NetworkMode::Networks => None,
     };
-    let mut map: SortedMap<String, EndpointSettings> = match alone {
+    let mut map: BTreeMap<String, EndpointSettings> = match alone {
         Some(name) => [(name.to_owned(), EndpointSettings::default())].into(),
         None if container.spec.networks.is_empty() => [("bridge".to_owned(), EndpointSettings::default())].into(),
         None => container.spec.networks.iter().map(|asked| (asked.network.clone(), wish(asked))).collect(),
@@ -163,7 +165,7 @@ fn wish(asked: &NetworkAttachment) -> EndpointSettings {
     let ipam = EndpointIpamConfig {
         ipv4_address: asked.ipv4.map(|address| address.to_string()).unwrap_or_default(),
         ipv6_address: asked.ipv6.map(|address| address.to_string()).unwrap_or_default(),
-        link_local_ips: asked.link_local.iter().map(ToString::to_string).collect_vec(),
+        link_local_ips: asked.link_local.iter().map(ToString::to_string).collect(),
     };
     EndpointSettings {
         ipam_config: (ipam != EndpointIpamConfig::default()).then_some(ipam),
@@ -209,7 +211,7 @@ fn outcome(
 
 /// Repeats the settings of the default network. Version 1.52 has removed them, but most scripts still read them, as in
 /// `{{.NetworkSettings.IPAddress}}`.
-fn legacy(networks: &SortedMap<String, EndpointSettings>) -> dto::LegacyNetworkSettings {
+fn legacy(networks: &BTreeMap<String, EndpointSettings>) -> dto::LegacyNetworkSettings {
     let settings = networks.get("bridge").cloned().unwrap_or_default();
     dto::LegacyNetworkSettings {
         endpoint_id: settings.endpoint_id,
@@ -248,7 +250,7 @@ pub fn summary(container: &Container, now: Timestamp, version: ApiVersion) -> Su
             annotations: if version >= ApiVersion(1, 46) {
                 container.spec.annotations.clone()
             } else {
-                SortedMap::new()
+                BTreeMap::new()
             },
         },
         network_settings: dto::SummaryNetworks { networks: networks(container, version) },
@@ -312,7 +314,7 @@ fn port_list(container: &Container) -> Vec<PortSummary> {
             })),
         }
     }
-    list.order_by(|a, b| (a.private, &a.protocol, &a.ip).cmp(&(b.private, &b.protocol, &b.ip)));
+    list.sort_by(|a, b| (a.private, &a.protocol, &a.ip).cmp(&(b.private, &b.protocol, &b.ip)));
     list
 }
 

@@ -1,12 +1,11 @@
 //! Converts the API's `ServiceSpec` to the cluster's.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use hoist_proto::spec::{
     EndpointMode, FailureAction, Logging, NetworkAttachment, NetworkMode, Placement, PlacementStrategy, PortSpec,
     PublishMode, Resources, RestartCondition, ServiceMode, ServiceRestart, ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::{
     create::{parsed, text},
@@ -20,7 +19,7 @@ pub struct Around<'a> {
     /// The current spec of the service: what the client has not changed is kept.
     pub base: Option<&'a ServiceSpec>,
     /// Ids of `host`, `none` and `bridge` on this machine, with their names.
-    pub predefined: &'a SortedMap<String, String>,
+    pub predefined: &'a BTreeMap<String, String>,
 }
 
 /// Converts the body of a create or update request to a spec.
@@ -35,7 +34,7 @@ pub fn service(body: dto::ServiceSpec, around: Around<'_>) -> Result<ServiceSpec
     }
 }
 
-fn definition(body: dto::ServiceSpec, predefined: &SortedMap<String, String>) -> Result<ServiceSpec, ApiError> {
+fn definition(body: dto::ServiceSpec, predefined: &BTreeMap<String, String>) -> Result<ServiceSpec, ApiError> {
     let template = body.task_template;
     refuse_runtimes(&template)?;
     let mode = mode(body.mode)?;
@@ -55,7 +54,7 @@ fn definition(body: dto::ServiceSpec, predefined: &SortedMap<String, String>) ->
         "dnsrr" => EndpointMode::Dnsrr,
         other => return Err(ApiError::bad_request(format!("unknown endpoint mode {other:?}: expected vip or dnsrr"))),
     };
-    container.ports = endpoint.ports.into_iter().map(port).try_collect_vec()?;
+    container.ports = endpoint.ports.into_iter().map(port).collect::<Result<_, _>>()?;
     spec.task.restart = Some(restart(template.restart_policy.unwrap_or_default(), job)?);
     let strategy = PlacementStrategy::of_labels(&spec.labels).map_err(ApiError::bad_request)?;
     spec.task.placement = Placement { strategy, ..placement(template.placement.unwrap_or_default()) };
@@ -117,7 +116,7 @@ fn mode(mode: dto::Mode) -> Result<ServiceMode, ApiError> {
 
 fn networks(
     listed: Vec<dto::NetworkTarget>,
-    predefined: &SortedMap<String, String>,
+    predefined: &BTreeMap<String, String>,
     mode: &mut NetworkMode,
     networks: &mut Vec<NetworkAttachment>,
 ) -> Result<(), ApiError> {
@@ -258,10 +257,10 @@ fn placement(placement: dto::Placement) -> Placement {
             .into_iter()
             .filter_map(|preference| preference.spread)
             .map(|spread| spread.spread_descriptor)
-            .collect_vec(),
+            .collect(),
         max_replicas_per_node: (placement.max_replicas > 0)
             .then(|| u32::try_from(placement.max_replicas).unwrap_or(u32::MAX)),
-        platforms: placement.platforms.into_iter().map(platform).filter(|text| !text.is_empty()).collect_vec(),
+        platforms: placement.platforms.into_iter().map(platform).filter(|text| !text.is_empty()).collect(),
         strategy: PlacementStrategy::default(),
     }
 }

@@ -8,7 +8,6 @@ use hoist_proto::spec::{
     RestartCondition, SeccompChoice, Security, Service, ServiceMode, ServiceRestart, ServiceSpec, TaskSpec,
     UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
-use hoist_toolbox::Collect;
 
 use super::{
     back::{as_object, signed},
@@ -109,7 +108,7 @@ fn endpoint(spec: &ServiceSpec) -> dto::EndpointSpec {
         EndpointMode::Vip => "vip",
         EndpointMode::Dnsrr => "dnsrr",
     };
-    dto::EndpointSpec { mode: mode.to_owned(), ports: spec.task.container.ports.iter().map(port).collect_vec() }
+    dto::EndpointSpec { mode: mode.to_owned(), ports: spec.task.container.ports.iter().map(port).collect() }
 }
 
 /// Returns the published ports, including those that the cluster has chosen.
@@ -125,7 +124,7 @@ fn ports(service: &Service) -> Vec<dto::PortConfig> {
         published_port: given.published,
         publish_mode: "ingress".to_owned(),
     });
-    meshed.chain(asked.iter().filter(|port| !port.is_meshed()).map(port)).collect_vec()
+    meshed.chain(asked.iter().filter(|port| !port.is_meshed()).map(port)).collect()
 }
 
 /// Returns the virtual addresses. The prefix length is that of a single host, because clients do not need the subnet's.
@@ -135,7 +134,7 @@ fn virtual_ips(service: &Service) -> Vec<dto::VirtualIp> {
         network_id: given.network.to_string(),
         addr: format!("{address}/{}", if address.is_ipv6() { 128 } else { 32 }),
     })
-    .collect_vec()
+    .collect()
 }
 
 fn port(port: &PortSpec) -> dto::PortConfig {
@@ -185,7 +184,7 @@ fn networks(task: &TaskSpec) -> Vec<dto::NetworkTarget> {
         aliases: attachment.aliases.clone(),
         driver_opts: attachment.driver_options.clone(),
     };
-    task.container.networks.iter().enumerate().map(one).collect_vec()
+    task.container.networks.iter().enumerate().map(one).collect()
 }
 
 fn restart(policy: &ServiceRestart) -> dto::RestartPolicy {
@@ -214,9 +213,9 @@ fn placement(task: &TaskSpec) -> dto::Placement {
             .spread
             .iter()
             .map(|key| dto::Preference { spread: Some(dto::Spread { spread_descriptor: key.clone() }) })
-            .collect_vec(),
+            .collect(),
         max_replicas: placement.max_replicas_per_node.unwrap_or(0).into(),
-        platforms: placement.platforms.iter().map(platform).collect_vec(),
+        platforms: placement.platforms.iter().map(platform).collect(),
     }
 }
 
@@ -239,7 +238,7 @@ fn resources(resources: &Resources) -> dto::Resources {
     let reservations = dto::Reservation {
         nano_cpus: resources.reserved_nano_cpus.map_or(0, signed),
         memory_bytes: resources.reserved_memory.map_or(0, signed),
-        generic_resources: generic.collect_vec(),
+        generic_resources: generic.collect(),
     };
     dto::Resources {
         limits: Some(limits).filter(|limits| *limits != dto::Limit::default()),
@@ -275,10 +274,10 @@ fn container_spec(spec: &ContainerSpec) -> dto::ContainerSpec {
         tty: spec.tty,
         open_stdin: spec.open_stdin,
         read_only: spec.read_only,
-        mounts: spec.mounts.iter().map(as_object).collect_vec(),
+        mounts: spec.mounts.iter().map(as_object).collect(),
         stop_grace_period: spec.stop_grace_period.map(nanos),
         healthcheck: spec.healthcheck.as_ref().map(HealthConfig::from),
-        hosts: spec.extra_hosts.iter().map(|(name, address)| format!("{address} {name}")).collect_vec(),
+        hosts: spec.extra_hosts.iter().map(|(name, address)| format!("{address} {name}")).collect(),
         dns_config: Some(dns).filter(|dns| *dns != dto::DnsConfig::default()),
         secrets: of_kind(true)
             .map(|file| dto::SecretReference {
@@ -286,7 +285,7 @@ fn container_spec(spec: &ContainerSpec) -> dto::ContainerSpec {
                 secret_id: stored(file),
                 secret_name: file.source.clone(),
             })
-            .collect_vec(),
+            .collect(),
         configs: of_kind(false)
             .map(|file| dto::ConfigReference {
                 file: Some(file_target(file)),
@@ -294,7 +293,7 @@ fn container_spec(spec: &ContainerSpec) -> dto::ContainerSpec {
                 config_id: stored(file),
                 config_name: file.source.clone(),
             })
-            .collect_vec(),
+            .collect(),
         isolation: "default".to_owned(),
         sysctls: spec.sysctls.clone(),
         capability_add: spec.security.cap_add.clone(),
@@ -303,7 +302,7 @@ fn container_spec(spec: &ContainerSpec) -> dto::ContainerSpec {
             .ulimits
             .iter()
             .map(|limit| Ulimit { name: limit.name.clone(), hard: limit.hard, soft: limit.soft })
-            .collect_vec(),
+            .collect(),
         oom_score_adj: spec.oom_score_adj.unwrap_or(0).into(),
     }
 }

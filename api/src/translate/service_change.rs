@@ -5,7 +5,6 @@
 
 use hoist_proto::spec::ServiceSpec;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Order};
 use serde_json::{Map, Value};
 
 use super::service_back;
@@ -76,7 +75,7 @@ fn undo_habits(shown: &dto::ServiceSpec, asked: &mut dto::ServiceSpec) {
     }
     // New mounts come after the existing ones.
     let place = |target: &str| shown.mounts.iter().position(|there| there.target == target).unwrap_or(usize::MAX);
-    asked.mounts.order_by_key(|mount| place(&mount.target));
+    asked.mounts.sort_by_key(|mount| place(&mount.target));
 }
 
 /// Removes the parts that are equal in both: they do not change, even if a new service could not have them.
@@ -87,7 +86,7 @@ fn drop_same(shown: &mut Value, asked: &mut Value) {
     for path in PARTS {
         let (Some(shown), Some(asked)) = (object(shown, path), object(asked, path)) else { return };
         let same = |key: &String| !KEPT.contains(&key.as_str()) && shown.get(key) == asked.get(key);
-        let same: Vec<String> = shown.keys().filter(|key| same(key)).cloned().collect_vec();
+        let same: Vec<String> = shown.keys().filter(|key| same(key)).cloned().collect();
         for key in same {
             shown.remove(&key);
             asked.remove(&key);
@@ -141,7 +140,7 @@ fn merge_items(base: &[Value], before: &[Value], after: Vec<Value>) -> Vec<Value
             None => new,
         }
     };
-    after.into_iter().map(one).collect_vec()
+    after.into_iter().map(one).collect()
 }
 
 /// Returns whether two entries describe the same mount, network, port or file.

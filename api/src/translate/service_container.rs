@@ -3,7 +3,6 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hoist_proto::spec::{ContainerSpec, FileContent, FileMount, RestartPolicy, SeccompChoice, Security};
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Order};
 
 use super::{
     create::{healthcheck, text},
@@ -44,9 +43,9 @@ pub(super) fn apply(spec: &mut ContainerSpec, asked: dto::ContainerSpec) -> Resu
     spec.tty = asked.tty;
     spec.open_stdin = asked.open_stdin;
     spec.read_only = asked.read_only;
-    spec.mounts = asked.mounts.iter().map(task_mount).try_collect_vec()?;
-    let mut targets: Vec<&String> = spec.mounts.iter().map(|mount| &mount.target).collect_vec();
-    targets.order();
+    spec.mounts = asked.mounts.iter().map(task_mount).collect::<Result<_, _>>()?;
+    let mut targets: Vec<&String> = spec.mounts.iter().map(|mount| &mount.target).collect();
+    targets.sort();
     if let Some(pair) = targets.windows(2).find(|pair| pair[0] == pair[1]) {
         return Err(ApiError::bad_request(format!("ContainerSpec: duplicate mount point: {}", pair[0])));
     }
@@ -78,7 +77,7 @@ pub(super) fn apply(spec: &mut ContainerSpec, asked: dto::ContainerSpec) -> Resu
         }
         file(config.config_name, config.config_id, config.file, false, "config")
     });
-    spec.files = secrets.chain(configs).try_collect_vec()?;
+    spec.files = secrets.chain(configs).collect::<Result<_, _>>()?;
     // Tasks are restarted by the orchestrator, not by the engine.
     spec.restart = RestartPolicy::No;
     Ok(())
@@ -90,7 +89,7 @@ fn hosts(lines: &[String]) -> Result<Vec<(String, String)>, ApiError> {
     for line in lines {
         let mut words = line.split_whitespace();
         let address = words.next().unwrap_or_default();
-        let names: Vec<&str> = words.collect_vec();
+        let names: Vec<&str> = words.collect();
         if names.is_empty() {
             return Err(ApiError::bad_request(format!("invalid host {line:?}: expected an address and a name")));
         }

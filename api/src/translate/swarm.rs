@@ -6,7 +6,6 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use hoist_link::Trust;
 use hoist_proto::spec::{Availability, Cluster, ClusterSpec, DeviceKind, Node, NodeSpec, NodeState, NodeTls, Role};
 use hoist_raft::{ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL};
-use hoist_toolbox::Collect;
 use serde_json::{Map, Value, json};
 
 use super::time;
@@ -207,7 +206,7 @@ pub fn node(node: &Node, leader: Option<u64>) -> Value {
             .generic_resources
             .iter()
             .map(|(kind, value)| json!({ "DiscreteResourceSpec": { "Kind": kind, "Value": value } }))
-            .collect_vec();
+            .collect();
         shown["Description"]["Resources"]["GenericResources"] = all.into();
     }
     if !description.devices.is_empty() {

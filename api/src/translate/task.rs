@@ -1,12 +1,11 @@
 //! Converts a task to the API's format.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::{
     id::NetworkId,
     spec::{ClusterNetwork, PublishMode, Task, TaskState},
 };
-use hoist_toolbox::{Collect, SortedMap};
 
 use serde_json::json;
 
@@ -17,7 +16,7 @@ use crate::dto::{
 };
 
 /// Converts a task. `job` says whether it is meant to end.
-pub fn task(task: &Task, job: bool, networks: &SortedMap<NetworkId, Arc<ClusterNetwork>>) -> dto::Task {
+pub fn task(task: &Task, job: bool, networks: &BTreeMap<NetworkId, Arc<ClusterNetwork>>) -> dto::Task {
     let status = &task.status;
     let has_container = status.container_id.is_some() || status.exit_code.is_some();
     let container = has_container.then(|| dto::ContainerStatus {
@@ -31,7 +30,7 @@ pub fn task(task: &Task, job: bool, networks: &SortedMap<NetworkId, Arc<ClusterN
         created_at: time::moment(Some(task.meta.created)),
         updated_at: time::moment(Some(task.meta.updated)),
         name: String::new(),
-        labels: SortedMap::new(),
+        labels: BTreeMap::new(),
         spec: service_back::task_spec(&task.spec),
         service_id: task.service.to_string(),
         slot: task.slot,
@@ -40,7 +39,7 @@ pub fn task(task: &Task, job: bool, networks: &SortedMap<NetworkId, Arc<ClusterN
             .devices
             .iter()
             .map(|device| json!({ "NamedResourceSpec": { "Kind": device.kind, "Value": device.name } }))
-            .collect_vec(),
+            .collect(),
         status: dto::TaskStatus {
             timestamp: time::moment(Some(if status.state == TaskState::New { task.meta.created } else { status.at })),
             // Docker only calls a healthy task running.
@@ -81,7 +80,7 @@ fn host_ports(task: &Task) -> Vec<PortConfig> {
             published_port: port.host_port,
             publish_mode: "host".to_owned(),
         })
-        .collect_vec();
+        .collect();
     // There is one for each address family.
     ports.dedup();
     ports

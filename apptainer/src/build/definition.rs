@@ -1,6 +1,6 @@
 //! Parses definition files: headers such as `Bootstrap: docker`, and sections that begin with `%`.
 
-use hoist_toolbox::{Collect, SortedMap};
+use std::collections::BTreeMap;
 
 use crate::container::app;
 
@@ -8,11 +8,11 @@ use crate::container::app;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Stage {
     /// Keys in lower case.
-    pub header: SortedMap<String, String>,
+    pub header: BTreeMap<String, String>,
     /// Scripts by the name of their section; several with the same name are joined.
-    pub sections: SortedMap<String, Section>,
+    pub sections: BTreeMap<String, Section>,
     pub files: Vec<Files>,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// In the order in which they first occur.
     pub apps: Vec<App>,
 }
@@ -21,10 +21,10 @@ pub(crate) struct Stage {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct App {
     pub name: String,
-    pub sections: SortedMap<String, Section>,
+    pub sections: BTreeMap<String, Section>,
     /// Each with its source and its target in the app's directory, which may be empty.
     pub files: Vec<(String, String)>,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
 }
 
 /// A section's text.
@@ -87,8 +87,8 @@ const APP_SECTIONS: [&str; 8] =
     ["appenv", "appfiles", "apphelp", "appinstall", "applabels", "apprun", "appstart", "apptest"];
 
 /// Replaces `{{ NAME }}` by the variable's value. `given` are from the command line, and override `%arguments`.
-pub(crate) fn fill(text: &str, given: &SortedMap<String, String>) -> Result<String, DefinitionError> {
-    let mut values = SortedMap::new();
+pub(crate) fn fill(text: &str, given: &BTreeMap<String, String>) -> Result<String, DefinitionError> {
+    let mut values = BTreeMap::new();
     let mut is_inside = false;
     for line in text.lines().map(str::trim) {
         if let Some(section) = line.strip_prefix('%') {
@@ -247,11 +247,11 @@ fn files(text: &str) -> Vec<(String, String)> {
         let mut words = words(line).into_iter();
         (words.next().unwrap_or_default(), words.next().unwrap_or_default())
     };
-    lines.map(pair).collect_vec()
+    lines.map(pair).collect()
 }
 
 /// Parses lines with a name, a space and a value.
-pub(crate) fn labels(text: &str) -> SortedMap<String, String> {
+pub(crate) fn labels(text: &str) -> BTreeMap<String, String> {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let pair = |line: &str| {
         let (name, value) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
@@ -323,7 +323,7 @@ From: /a/b\
 
     #[test]
     fn definitions_are_parsed() {
-        let given = SortedMap::from([("VERSION".to_owned(), "13".to_owned())]);
+        let given = BTreeMap::from([("VERSION".to_owned(), "13".to_owned())]);
         let stages = parse(&fill(TEXT, &given).unwrap()).unwrap();
         let [first, second] = &stages[..] else { panic!("{stages:?}") };
         assert_eq!((first.header["from"].as_str(), first.header["stage"].as_str()), ("debian:13", "build"));
@@ -351,6 +351,6 @@ From: /a/b\
         ] {
             assert_eq!(parse(text).unwrap_err(), wanted, "{text}");
         }
-        assert_eq!(fill("From: {{X}}", &SortedMap::new()).unwrap_err(), DefinitionError::Variable("X".into()));
+        assert_eq!(fill("From: {{X}}", &BTreeMap::new()).unwrap_err(), DefinitionError::Variable("X".into()));
     }
 }

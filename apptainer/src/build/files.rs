@@ -3,7 +3,6 @@
 use std::path::{Component, Path, PathBuf};
 
 use fs_err as fs;
-use hoist_toolbox::Order;
 use hoist_toolbox::path_match;
 
 use crate::container::points::find;
@@ -68,7 +67,7 @@ fn expand(root: &Path, pattern: &str) -> Result<Vec<PathBuf>> {
                 }
             }
         }
-        next.order();
+        next.sort();
         found = next;
     }
     found.retain(|path| std::fs::symlink_metadata(root.join(path)).is_ok());

@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use hoist_toolbox::Collect;
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -86,7 +85,7 @@ fn children() -> Vec<Pid> {
         let parent = text.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(1)?.parse().ok());
         parent == Some(own)
     };
-    numbers.filter(is_child).map(Pid::from_raw).collect_vec()
+    numbers.filter(is_child).map(Pid::from_raw).collect()
 }
 
 /// A process that removes directories when this one has ended.

@@ -8,6 +8,7 @@ mod definition;
 mod files;
 pub(crate) mod guard;
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -15,7 +16,6 @@ use std::process::Command;
 
 use fs_err as fs;
 use hoist_image::Platform;
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::args::{Build, Pull, Registry};
 use crate::container::plan::APT;
@@ -116,7 +116,7 @@ pub(crate) fn pull(args: Pull) -> Result<u8> {
 pub(crate) fn build(args: Build) -> Result<u8> {
     let target = args.target.strip_prefix("./").unwrap_or(&args.target).to_owned();
     check_target(&target, args.force)?;
-    let mut given = SortedMap::new();
+    let mut given = BTreeMap::new();
     if let Some(path) = &args.build_arg_file
         && !script::follow_file(&fs::read_to_string(path)?, &mut given)
     {
@@ -136,7 +136,7 @@ pub(crate) fn build(args: Build) -> Result<u8> {
         }
         source => text_of(source)?,
     };
-    let mut flags: Vec<String> = args.bind.iter().flat_map(|bind| ["--bind".into(), bind.clone()]).collect_vec();
+    let mut flags: Vec<String> = args.bind.iter().flat_map(|bind| ["--bind".into(), bind.clone()]).collect();
     flags.extend(args.mount.iter().flat_map(|mount| ["--mount".into(), mount.clone()]));
     flags.extend(
         [(args.nv, "--nv"), (args.rocm, "--rocm")].iter().filter(|(on, _)| *on).map(|(_, flag)| (*flag).into()),
@@ -408,7 +408,7 @@ fn script_text(section: &Section) -> String {
 /// Returns the command that runs a section's script: the shell, or the program given with `-c PROGRAM`.
 fn interpreter(section: &Section, path: &Path) -> Vec<String> {
     let path = path.display().to_string();
-    let options: Vec<String> = section.options.split_whitespace().map(str::to_owned).collect_vec();
+    let options: Vec<String> = section.options.split_whitespace().map(str::to_owned).collect();
     match &options[..] {
         [flag, program @ ..] if flag == "-c" && !program.is_empty() => [program, &[path]].concat(),
         options => [&["/bin/sh".to_owned(), "-ex".to_owned()], options, &[path]].concat(),

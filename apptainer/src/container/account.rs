@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::{Collect, Order};
 use nix::unistd::{Group, User, getgroups};
 
 use super::points::find;
@@ -50,10 +49,10 @@ impl Account {
     pub fn groups(&self, image: &Path) -> Vec<u8> {
         let mut groups = vec![self.group];
         groups.extend(getgroups().unwrap_or_default().into_iter().map(|group| group.as_raw()));
-        groups.order();
+        groups.sort();
         groups.dedup();
         let named = groups.iter().filter_map(|id| Group::from_gid((*id).into()).ok().flatten());
-        let named: Vec<(String, u32)> = named.map(|group| (group.name, group.gid.as_raw())).collect_vec();
+        let named: Vec<(String, u32)> = named.map(|group| (group.name, group.gid.as_raw())).collect();
         let own: String = named.iter().map(|(name, id)| format!("{name}:x:{id}:{}\n", self.name)).collect();
         let is_other = |fields: &[&str]| {
             named.iter().all(|(name, id)| fields[0] != name && fields.get(2) != Some(&&*id.to_string()))
@@ -80,7 +79,7 @@ fn read(image: &Path, path: &str) -> String {
 
 /// Returns the lines for which `keep` holds, and then `own`.
 fn with(text: &str, keep: impl Fn(&[&str]) -> bool, own: &str) -> Vec<u8> {
-    let kept = text.lines().filter(|line| keep(&line.split(':').collect_vec()));
+    let kept = text.lines().filter(|line| keep(&line.split(':').collect::<Vec<_>>()));
     let mut text: String = kept.map(|line| format!("{line}\n")).collect();
     text.push_str(own);
     text.into_bytes()

@@ -2,8 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::{Collect, Order};
-
 use crate::failure::{Failure, Result};
 
 /// Where the apps are in an image, and their data.
@@ -23,8 +21,8 @@ pub(super) fn find(name: &str) -> Result<PathBuf> {
         return Ok(apps.join(name));
     }
     let entries = std::fs::read_dir(&apps).into_iter().flatten().flatten();
-    let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect_vec();
-    names.order();
+    let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.sort();
     let known = if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) };
     Err(Failure::new(format!("the image has no app {name:?}: {known}")).code(1))
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::{Collect, truth};
+use hoist_toolbox::truth;
 
 use crate::failure::{Failure, Result};
 
@@ -47,7 +47,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Bind>> {
     for part in split(text, ',').iter().filter(|part| !part.is_empty()) {
         let bad = |why: &str| Failure::new(format!("invalid --bind {part:?}: {why}")).code(Failure::USAGE);
         let fields = split(part, ':');
-        let fields: Vec<&str> = fields.iter().map(String::as_str).collect_vec();
+        let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
         let (source, target, option) = match fields[..] {
             [source] => (source, None, None),
             [source, target] => (source, Some(target), None),
@@ -128,7 +128,7 @@ fn site_binds(text: &str) -> Vec<Bind> {
     let lines = text.lines().filter_map(|line| line.trim().strip_prefix("bind path")?.trim().strip_prefix('='));
     // These two are always mounted.
     let usual = |bind: &Bind| [Path::new("/etc/localtime"), Path::new("/etc/hosts")].contains(&bind.target.as_path());
-    lines.filter_map(|value| parse(value.trim()).ok()).flatten().filter(|bind| !usual(bind)).collect_vec()
+    lines.filter_map(|value| parse(value.trim()).ok()).flatten().filter(|bind| !usual(bind)).collect()
 }
 
 #[cfg(test)]

@@ -5,8 +5,6 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use hoist_toolbox::{Collect, Order};
-
 use super::app;
 use super::script::{self, Variables, is_name};
 use crate::args::Flags;
@@ -210,7 +208,7 @@ fn assignments(text: &str) -> Result<Variables> {
 /// Adds the variables that the image's scripts set.
 fn of_image(variables: &mut Variables) -> Result<()> {
     let mut scripts: Vec<PathBuf> = match fs_err::read_dir(SCRIPTS) {
-        Ok(entries) => entries.filter_map(|entry| entry.ok().map(|entry| entry.path())).collect_vec(),
+        Ok(entries) => entries.filter_map(|entry| entry.ok().map(|entry| entry.path())).collect(),
         // Images from before Singularity 2.3 have a single script.
         Err(_) => vec!["/environment".into()],
     };
@@ -219,12 +217,12 @@ fn of_image(variables: &mut Variables) -> Result<()> {
         let is_script = path.extension().is_some_and(|end| end == "sh") || name(path) == "environment";
         is_script && path.is_file() && !OWN_SCRIPTS.contains(&name(path).as_str())
     });
-    scripts.order();
+    scripts.sort();
     source(&scripts, variables)?;
     // The image's directories come first, followed by default ones that it does not list.
     let path = variables.remove("PATH").unwrap_or_default();
     let missing = DEFAULT_PATH.split(':').filter(|directory| !path.split(':').any(|known| known == *directory));
-    let path = path.split(':').filter(|directory| !directory.is_empty()).chain(missing).collect_vec().join(":");
+    let path = path.split(':').filter(|directory| !directory.is_empty()).chain(missing).collect::<Vec<_>>().join(":");
     variables.insert("PATH".into(), path);
     Ok(())
 }
@@ -242,7 +240,7 @@ fn of_app(name: &str, variables: &mut Variables) -> Result<()> {
     let libraries = variables.remove("LD_LIBRARY_PATH").map(|value| format!(":{value}")).unwrap_or_default();
     variables.insert("LD_LIBRARY_PATH".into(), format!("{shown}/lib{libraries}"));
     let scripts = ["01-base.sh", "90-environment.sh"].map(|name| directory.join("scif/env").join(name));
-    source(&scripts.into_iter().filter(|path| path.is_file()).collect_vec(), variables)
+    source(&scripts.into_iter().filter(|path| path.is_file()).collect::<Vec<_>>(), variables)
 }
 
 /// Adds the variables that scripts set.
@@ -283,7 +281,7 @@ fn by_shell(scripts: &[PathBuf], variables: &Variables) -> Result<Variables> {
     let mut found = Variables::new();
     let is_read = text.split_once(&format!("\n{MARKER}\n")).is_some_and(|(_, text)| script::follow(text, &mut found));
     if !is_read {
-        let names = scripts.iter().map(|path| path.display().to_string()).collect_vec();
+        let names: Vec<_> = scripts.iter().map(|path| path.display().to_string()).collect();
         return Err(Failure::new(format!("the image's environment scripts failed ({})", names.join(", "))));
     }
     for name in ["PWD", "OLDPWD", "SHLVL", "_"] {

@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 
 use hoist_device::LoaderCache;
-use hoist_toolbox::Collect;
 
 use super::environment::LIBRARIES;
 use super::root::{Mount, Source};
@@ -75,7 +74,7 @@ impl Driver {
         }
         let cache =
             std::fs::read("/etc/ld.so.cache").ok().and_then(|file| LoaderCache::parse(&file)).unwrap_or_default();
-        let libraries: Vec<PathBuf> = cache.paths().map(PathBuf::from).collect_vec();
+        let libraries: Vec<PathBuf> = cache.paths().map(PathBuf::from).collect();
         for path in libraries {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if ROCM.iter().any(|known| name.starts_with(known))
@@ -124,5 +123,5 @@ pub(crate) fn nodes(nvidia: bool, rocm: bool) -> Vec<PathBuf> {
             || ((nvidia || rocm) && name == "dri")
     };
     let names = names.filter(|name| wanted(&name.to_string_lossy()));
-    names.map(|name| Path::new("/dev").join(name)).collect_vec()
+    names.map(|name| Path::new("/dev").join(name)).collect()
 }

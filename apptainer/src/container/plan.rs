@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use hoist_toolbox::{Collect, SYSTEM_DIRS};
+use hoist_toolbox::SYSTEM_DIRS;
 
 use super::account::Account;
 use super::binds::{self, Bind};
@@ -65,9 +65,9 @@ impl Plan {
         let as_root = flags.fakeroot && account.user != 0;
         let (home_source, home) = home(flags, &account, as_root)?;
         let host_directory = working_directory();
-        let binds: Vec<Bind> = flags.bind.iter().map(|text| binds::parse(text)).try_collect_vec()?.concat();
-        let long: Vec<Bind> = flags.mount.iter().map(|text| binds::parse_mount(text)).try_collect_vec()?;
-        let asked: Vec<Bind> = binds.into_iter().chain(long).collect_vec();
+        let binds: Vec<Bind> = flags.bind.iter().map(|text| binds::parse(text)).collect::<Result<Vec<_>>>()?.concat();
+        let long: Vec<Bind> = flags.mount.iter().map(|text| binds::parse_mount(text)).collect::<Result<_>>()?;
+        let asked: Vec<Bind> = binds.into_iter().chain(long).collect();
 
         let mut mounts = usual(flags, &account, &image, &home);
         let without = |name: &str| flags.no_mount.iter().any(|other| other == name);
@@ -119,7 +119,7 @@ impl Plan {
         let mut variables = Request::new(flags)?;
         variables.home.clone_from(&home);
         // Only the targets: a container that is started in this one takes the variable as its own binds.
-        let bound: Vec<String> = asked.iter().map(|bind| bind.target.display().to_string()).collect_vec();
+        let bound: Vec<String> = asked.iter().map(|bind| bind.target.display().to_string()).collect();
         let full = std::path::absolute(name).unwrap_or_else(|_| name.into());
         let full = if full.exists() { full } else { name.into() };
         let base = full.file_name().unwrap_or(name).to_string_lossy().into_owned();

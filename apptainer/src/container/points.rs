@@ -4,13 +4,13 @@
 //! image's files are mounted one by one, or an overlay if there are many. Everything else is unchanged and as fast as
 //! before.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
 use fs_err as fs;
-use hoist_toolbox::{Collect, SortedMap};
 use rustix::mount::{MountFlags, mount};
 
 use super::root::{NEW, bind, make_read_only};
@@ -42,7 +42,7 @@ impl Found {
 pub(crate) fn find(root: &Path, path: &Path) -> Result<Found> {
     let parts = |path: &Path| -> Vec<OsString> {
         let names = path.components().rev().filter(|part| matches!(part, Component::Normal(_) | Component::ParentDir));
-        names.map(|part| part.as_os_str().to_owned()).collect_vec()
+        names.map(|part| part.as_os_str().to_owned()).collect()
     };
     let (mut existing, mut links, mut left) = (PathBuf::new(), 0, parts(path));
     while let Some(part) = left.pop() {
@@ -78,7 +78,7 @@ pub(crate) fn find(root: &Path, path: &Path) -> Result<Found> {
 }
 
 /// The missing mount points of each directory, each with whether it must be a directory.
-pub(super) type Missing = SortedMap<PathBuf, Vec<(PathBuf, bool)>>;
+pub(super) type Missing = BTreeMap<PathBuf, Vec<(PathBuf, bool)>>;
 
 /// Creates mount points in a writable directory.
 pub(super) fn create(at: &Path, places: &[(PathBuf, bool)]) -> Result<()> {
@@ -101,7 +101,7 @@ pub(super) fn add(missing: &Missing) -> Result<()> {
         fs::create_dir_all(&copy)?;
         let mode = fs::metadata(&at)?.permissions().mode() | 0o700;
         fs::set_permissions(&copy, PermissionsExt::from_mode(mode))?;
-        let names: Vec<_> = fs::read_dir(&at)?.try_collect_vec()?;
+        let names: Vec<_> = fs::read_dir(&at)?.collect::<io::Result<_>>()?;
         if names.len() > MANY && overlay(&at, number).is_ok() {
             create(&at, places)?;
         } else {

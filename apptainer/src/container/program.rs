@@ -4,8 +4,6 @@ use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Collect;
-
 use super::app;
 use crate::failure::{Failure, Result};
 use crate::image::metadata::oci_words;
@@ -107,8 +105,8 @@ fn without_shell(arguments: Vec<OsString>) -> Result<(OsString, Vec<OsString>)> 
     let script = fs_err::read_to_string(RUNSCRIPT)?;
     let (entrypoint, command) = oci_words(&script)
         .ok_or_else(|| Failure::new("the image's runscript needs /bin/sh, but the image does not have it"))?;
-    let rest = if arguments.is_empty() { command.into_iter().map(OsString::from).collect_vec() } else { arguments };
+    let rest = if arguments.is_empty() { command.into_iter().map(OsString::from).collect() } else { arguments };
     let mut words = entrypoint.into_iter().map(OsString::from).chain(rest);
     let program = words.next().ok_or_else(|| Failure::new("the image has no default command"))?;
-    Ok((program, words.collect_vec()))
+    Ok((program, words.collect()))
 }

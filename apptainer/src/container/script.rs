@@ -3,12 +3,11 @@
 //! Most of them only have lines such as `export NAME="value"`. These are interpreted here, which saves starting a shell
 //! and also works for images without one. Everything else is left to the image's shell.
 
+use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
 
-use hoist_toolbox::SortedMap;
-
-pub(crate) type Variables = SortedMap<String, String>;
+pub(crate) type Variables = BTreeMap<String, String>;
 
 /// Follows a script that only sets variables. Returns false, and leaves the variables in any state, if it does more.
 pub(crate) fn follow(script: &str, variables: &mut Variables) -> bool {

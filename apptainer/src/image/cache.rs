@@ -10,7 +10,6 @@ use std::time::{Duration, SystemTime};
 
 use fs_err as fs;
 use hoist_image::{Algorithm, Hasher};
-use hoist_toolbox::Order;
 use rustix::fs::{FlockOperation, flock};
 
 use crate::failure::{Doing, Failure, Result};
@@ -220,7 +219,7 @@ impl Cache {
                 found.push(Entry { kind, size: size(&path), path, used });
             }
         }
-        found.order_by(|one, other| one.path.cmp(&other.path));
+        found.sort_by(|one, other| one.path.cmp(&other.path));
         found
     }
 

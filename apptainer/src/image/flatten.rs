@@ -14,7 +14,6 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use hoist_image::decompress;
 use hoist_image::tarball::{Entry, EntryKind, TarReader, Time};
 use hoist_image::unpack::{SafeRoot, remove_tree};
-use hoist_toolbox::{Collect, Order};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::Errno;
 
@@ -237,9 +236,9 @@ impl Tree<'_> {
 
     fn finish(mut self) -> Result<()> {
         self.root.forget();
-        let mut directories = self.directories.into_iter().collect_vec();
+        let mut directories: Vec<_> = self.directories.into_iter().collect();
         // The deepest come first, because changes in a directory also change its time.
-        directories.order_by(|one, other| other.0.cmp(&one.0));
+        directories.sort_by(|one, other| other.0.cmp(&one.0));
         for (path, (mode, time)) in directories {
             // Later layers may have removed it.
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW;

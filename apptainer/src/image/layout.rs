@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use hoist_image::{AnyManifest, Descriptor, ImageConfig, Index, Platform, decompress};
-use hoist_toolbox::{Collect, DeserializeFields, json};
-use serde::de::DeserializeOwned;
+use hoist_toolbox::json;
+use serde::{Deserialize, de::DeserializeOwned};
 
 use super::registry::Fetched;
 use crate::container::points::find;
 use crate::failure::{Doing, Failure, Result};
 
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct DockerImage {
     config: String,
@@ -50,7 +50,7 @@ fn document<T: DeserializeOwned>(root: &Path, name: &str) -> Result<T> {
 /// Reads an image from the files of `docker save`; `name` selects one of several.
 pub(crate) fn docker(root: &Path, name: Option<&str>) -> Result<Fetched> {
     let images: Vec<DockerImage> = document(root, "manifest.json")?;
-    let names: Vec<String> = images.iter().flat_map(|image| image.repo_tags.iter().flatten().cloned()).collect_vec();
+    let names: Vec<String> = images.iter().flat_map(|image| image.repo_tags.iter().flatten().cloned()).collect();
     let has_name = |image: &&DockerImage| match name {
         Some(name) => image.repo_tags.iter().flatten().any(|tag| tag == name || tag.ends_with(&format!("/{name}"))),
         None => true,
@@ -59,7 +59,7 @@ pub(crate) fn docker(root: &Path, name: Option<&str>) -> Result<Fetched> {
     let (Some(image), None) = (chosen.next(), chosen.next()) else {
         return Err(Failure::new(format!("the archive has {} images; choose one: {}", images.len(), names.join(", "))));
     };
-    let layers = image.layers.iter().map(|layer| inside(root, layer)).try_collect_vec()?;
+    let layers = image.layers.iter().map(|layer| inside(root, layer)).collect::<Result<_>>()?;
     Ok(Fetched { layers, config: document(root, &image.config)? })
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn oci(root: &Path, tag: Option<&str>, platform: &Platform) -> Result
         match AnyManifest::parse(&text, Some(&entry.media_type))? {
             AnyManifest::Index(inner) => index = inner,
             AnyManifest::Image(manifest) => {
-                let layers = manifest.layers.iter().map(|layer| inside(root, &blob(layer))).try_collect_vec()?;
+                let layers = manifest.layers.iter().map(|layer| inside(root, &blob(layer))).collect::<Result<_>>()?;
                 let config: ImageConfig = document(root, &blob(&manifest.config))?;
                 return Ok(Fetched { layers, config });
             }

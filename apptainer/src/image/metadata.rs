@@ -1,11 +1,12 @@
 //! Adds Apptainer's files to an image: those in `/.singularity.d`, and the mount points that containers need.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use fs_err as fs;
 use hoist_image::ContainerConfig;
-use hoist_toolbox::{Collect, SortedMap, json};
+use hoist_toolbox::json;
 
 use crate::container::script::{is_name, quoted};
 use crate::failure::Result;
@@ -61,7 +62,7 @@ pub(crate) const APPS: &str = "#!/bin/sh\n\
     done\nfi\n";
 
 /// The labels of an image.
-pub(crate) type Labels = SortedMap<String, String>;
+pub(crate) type Labels = BTreeMap<String, String>;
 
 /// Adds the files that every image needs, if they are missing.
 pub(crate) fn add_base(root: &Path) -> Result<()> {
@@ -122,10 +123,10 @@ fn variables(env: &[String]) -> String {
 
 /// Returns a script that starts the entrypoint with the arguments, or with the command if there are none.
 fn runscript(entrypoint: &[String], command: &[String]) -> String {
-    let words = |words: &[String]| words.iter().map(|word| quoted(word)).collect_vec().join(" ");
+    let words = |words: &[String]| words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ");
     let nothing = entrypoint.is_empty() && command.is_empty();
     let (entry, command) = (words(entrypoint), if nothing { quoted("/bin/sh") } else { words(command) });
-    let start = [&entry, "\"$@\""].into_iter().filter(|part| !part.is_empty()).collect_vec().join(" ");
+    let start = [&entry, "\"$@\""].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
     format!(
         "#!/bin/sh\nOCI_ENTRYPOINT={}\nOCI_CMD={}\n[ $# -gt 0 ] || set -- {command}\nexec {start}\n",
         quoted(&entry),
@@ -145,13 +146,13 @@ pub(crate) fn oci_words(runscript: &str) -> Option<(Vec<String>, Vec<String>)> {
 
 /// Parses the labels of an image.
 pub(crate) fn labels(text: &[u8]) -> Labels {
-    let values: SortedMap<String, serde_json::Value> = json::from_slice(text).unwrap_or_default();
+    let values: BTreeMap<String, serde_json::Value> = json::from_slice(text).unwrap_or_default();
     let text = |value: serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     values.into_iter().map(|(name, value)| (name, text(value))).collect()
 }
 
 /// Returns the labels that describe how an image was built.
-pub(crate) fn build_labels(header: &SortedMap<String, String>, architecture: &str) -> Labels {
+pub(crate) fn build_labels(header: &BTreeMap<String, String>, architecture: &str) -> Labels {
     let now = jiff::Zoned::now();
     let mut labels = Labels::from([
         ("org.label-schema.schema-version".into(), "1.0".into()),

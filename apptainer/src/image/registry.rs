@@ -6,8 +6,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use hoist_image::{
     AnyManifest, Credentials, Descriptor, ImageConfig, Manifest, Options, Platform, Reference, Remote, RemoteManifest,
 };
+use hoist_toolbox::json;
 use hoist_toolbox::unit::format_bytes;
-use hoist_toolbox::{DeserializeFields, json};
+use serde::Deserialize;
 
 use super::cache::Cache;
 use crate::args::Registry;
@@ -19,7 +20,7 @@ const DAEMON_FILE: &str = "/etc/hoist/daemon.json";
 /// The maximum number of layers to download at the same time.
 const AT_ONCE: usize = 3;
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 struct DaemonFile {
     registry_mirrors: Vec<String>,

@@ -4,7 +4,7 @@
 //! in the same fragment block together, so that each such block is decompressed once, and large files in parts. Links
 //! come last, so that no path can lead through one of them out of the directory.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
@@ -12,7 +12,6 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use hoist_toolbox::{Collect, Order, SortedMap};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
 
 use super::read::{Data, FileData, Inode, Kind};
@@ -139,7 +138,7 @@ fn walk(image: &Reader, target: &Path) -> Result<Tree, SquashError> {
 
 /// Divides the files into work, in the order in which their data is stored.
 fn plan(tree: &Tree, data: &Data) -> Result<Vec<Job>, SquashError> {
-    let mut shared: SortedMap<u32, Vec<usize>> = SortedMap::new();
+    let mut shared: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
     let (mut jobs, mut single) = (Vec::new(), Vec::new());
     for (index, file) in tree.files.iter().enumerate() {
         match file.data.fragment {
@@ -162,12 +161,12 @@ fn plan(tree: &Tree, data: &Data) -> Result<Vec<Job>, SquashError> {
         let at = data.fragments.get(fragment as usize).map_or(0, |found| found.0);
         jobs.push((at, Job::Files(Some(fragment), files)));
     }
-    single.order_by_key(|index| tree.files[*index].data.start);
+    single.sort_by_key(|index| tree.files[*index].data.start);
     for files in single.chunks(BATCH) {
         jobs.push((tree.files[files[0]].data.start, Job::Files(None, files.to_vec())));
     }
-    jobs.order_by_key(|(at, _)| *at);
-    Ok(jobs.into_iter().map(|(_, job)| job).collect_vec())
+    jobs.sort_by_key(|(at, _)| *at);
+    Ok(jobs.into_iter().map(|(_, job)| job).collect())
 }
 
 fn write_files(data: &Data, tree: &Tree) -> Result<(), SquashError> {
@@ -183,9 +182,9 @@ fn write_files(data: &Data, tree: &Tree) -> Result<(), SquashError> {
         Ok(())
     };
     std::thread::scope(|scope| {
-        let threads = (0..workers().min(jobs.len())).map(|_| scope.spawn(work)).collect_vec();
+        let threads: Vec<_> = (0..workers().min(jobs.len())).map(|_| scope.spawn(work)).collect();
         // All of them must have ended before the process enters another user namespace.
-        let results = threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect_vec();
+        let results: Vec<_> = threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect();
         results.into_iter().try_for_each(|result| match result {
             Ok(result) => result,
             Err(panic) => std::panic::resume_unwind(panic),

@@ -6,8 +6,6 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::rc::Rc;
 
-use hoist_toolbox::Collect;
-
 use super::codec::Codec;
 use super::{MAGIC, METADATA, NONE_32, STORED, SUPERBLOCK, SquashError, kind};
 
@@ -315,7 +313,7 @@ impl Reader {
         match self.find(path)?.map(|inode| inode.kind) {
             Some(Kind::Directory { block, offset, size }) => {
                 let names = self.list(block, offset, size)?;
-                Ok(names.into_iter().map(|(name, _)| String::from_utf8_lossy(&name).into_owned()).collect_vec())
+                Ok(names.into_iter().map(|(name, _)| String::from_utf8_lossy(&name).into_owned()).collect())
             }
             _ => Ok(Vec::new()),
         }
@@ -323,7 +321,7 @@ impl Reader {
 
     fn find(&self, path: &str) -> Result<Option<Inode>, SquashError> {
         let mut way = vec![self.root()?];
-        let parts = |path: &[u8]| path.split(|byte| *byte == b'/').rev().map(<[u8]>::to_vec).collect_vec();
+        let parts = |path: &[u8]| path.split(|byte| *byte == b'/').rev().map(<[u8]>::to_vec).collect::<Vec<_>>();
         let mut left = parts(path.as_bytes());
         let mut links = 0;
         while let Some(part) = left.pop() {

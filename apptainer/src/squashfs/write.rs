@@ -13,8 +13,6 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use hoist_toolbox::{Collect, Order};
-
 use super::codec::{Codec, deflate};
 use super::{MAGIC, METADATA, NONE_32, NONE_64, STORED, SUPERBLOCK, SquashError, kind, workers};
 
@@ -99,7 +97,7 @@ pub(crate) fn write(source: &Path, out: &mut File) -> Result<u64, SquashError> {
     let entries: Vec<u8> = fragments
         .iter()
         .flat_map(|(start, size)| [start.to_le_bytes().as_slice(), &size.to_le_bytes(), &[0; 4]].concat())
-        .collect_vec();
+        .collect();
     let fragment_table = if fragments.is_empty() { NONE_64 } else { lookup(&entries, &mut at)? };
     let id_table = lookup(&0u32.to_le_bytes(), &mut at)?;
 
@@ -145,9 +143,9 @@ fn collect(source: &Path) -> Result<Vec<Node>, SquashError> {
     let mut paths = VecDeque::from([(0, source.to_owned())]);
     while let Some((parent, path)) = paths.pop_front() {
         let entries = fs_err::read_dir(&path).map_err(SquashError::io("list", &path))?;
-        let names: Result<Vec<_>, _> = entries.map(|entry| entry.map(|entry| entry.file_name())).try_collect_vec();
+        let names: Result<Vec<_>, _> = entries.map(|entry| entry.map(|entry| entry.file_name())).collect();
         let mut names = names.map_err(SquashError::io("list", &path))?;
-        names.order();
+        names.sort();
         let first = nodes.len();
         for name in names {
             let path = path.join(&name);

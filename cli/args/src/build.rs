@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{ArgAction, Subcommand, ValueEnum};
-use hoist_macros::Flags;
+use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
 use super::ListFormat;
 
@@ -76,7 +75,7 @@ pub enum Progress {
     Quiet,
 }
 
-#[derive(Debug, Clone, Flags)]
+#[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:
   hoist build -t app .
   hoist build -t app --target test --build-arg VERSION=2 -f docker/Dockerfile .
@@ -233,7 +232,7 @@ pub enum BakeList {
     Variables,
 }
 
-#[derive(Debug, Clone, Flags)]
+#[derive(Debug, Clone, Args)]
 #[command(after_help = "Examples:
   hoist bake
   hoist bake -f docker-bake.hcl app --set app.args.VERSION=2 --push
@@ -298,7 +297,7 @@ pub struct BakeArgs {
     pub targets: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist builder prune --keep-storage 10GB")]
 pub struct PruneArgs {
     /// Remove all cache that is not in use
@@ -323,7 +322,7 @@ pub struct PruneArgs {
     pub builder: BuilderChoice,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx du --verbose")]
 pub struct DuArgs {
     /// Show details of every entry
@@ -339,18 +338,18 @@ pub struct DuArgs {
 }
 
 // `--builder`, for scripts that name the daemon's own builder.
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct BuilderChoice {
     /// Builder to use; "default" is the only one
     #[arg(id = "builder", long = "builder", value_name = "NAME", env = "BUILDX_BUILDER", hide_env = true)]
     pub name: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx version")]
 pub struct NoArgs {}
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx ls")]
 pub struct BuildersArgs {
     #[command(flatten)]
@@ -360,7 +359,7 @@ pub struct BuildersArgs {
     pub no_trunc: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx inspect --bootstrap")]
 pub struct BuilderArgs {
     /// Start the builder; it already runs as part of the daemon
@@ -373,7 +372,7 @@ pub struct BuilderArgs {
     pub name: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx use default")]
 pub struct UseArgs {
     /// Make it the default of this context; it always is
@@ -388,7 +387,7 @@ pub struct UseArgs {
 }
 
 /// The arguments of a command that is always refused.
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx ls")]
 pub struct RefusedArgs {
     #[arg(value_name = "ARG", hide = true, num_args = 0.., allow_hyphen_values = true, trailing_var_arg = true)]
@@ -405,7 +404,7 @@ pub enum ImagetoolsCommand {
     Inspect(ImagetoolsInspectArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist buildx imagetools create -t example.com/app example.com/app:amd64 example.com/app:arm64
   hoist buildx imagetools create --dry-run --append -t example.com/app example.com/app@sha256:…")]
@@ -444,7 +443,7 @@ pub struct ImagetoolsCreateArgs {
     pub sources: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  hoist buildx imagetools inspect --format '{{json .Manifest}}' registry.example.com/app:1"
 )]

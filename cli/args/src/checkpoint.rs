@@ -1,7 +1,6 @@
 //! `hoist checkpoint`.
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 // `hoist checkpoint …`
 #[derive(Debug, Subcommand)]
@@ -17,7 +16,7 @@ pub enum CheckpointCommand {
     Rm(RmArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Checkpoints need the program criu on the daemon's machine.\n\nExamples:
   hoist checkpoint create web before-lunch && hoist start --checkpoint before-lunch web
   hoist checkpoint create --leave-running --checkpoint-dir /srv/checkpoints web noon")]
@@ -36,7 +35,7 @@ pub struct CreateArgs {
     pub checkpoint: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist checkpoint ls web")]
 pub struct LsArgs {
     /// Directory with the checkpoints, on the daemon's machine
@@ -47,7 +46,7 @@ pub struct LsArgs {
     pub container: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist checkpoint rm web before-lunch")]
 pub struct RmArgs {
     /// Directory with the checkpoint, on the daemon's machine

@@ -2,8 +2,7 @@
 
 use std::{ffi::OsString, path::PathBuf};
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::{ListFormat, create};
 
@@ -66,7 +65,7 @@ pub enum ContainerCommand {
 }
 
 // For commands that take only names of containers.
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist pause web db && hoist unpause web db")]
 pub struct NamesArgs {
     /// Names or ids
@@ -75,7 +74,7 @@ pub struct NamesArgs {
 }
 
 // For commands that take only the name of a container.
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist diff web")]
 pub struct OneArgs {
     /// Name or id
@@ -83,7 +82,7 @@ pub struct OneArgs {
     pub container: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist ps -a                                    include stopped containers
   hoist ps -q --filter status=exited             only the ids of exited containers
@@ -114,7 +113,7 @@ pub struct PsArgs {
     pub size: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist attach web        (leave it running with ctrl-p ctrl-q)")]
 pub struct AttachArgs {
     /// Key sequence for detaching, such as ctrl-a,d
@@ -134,7 +133,7 @@ pub struct AttachArgs {
     pub container: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist commit -c 'CMD [\"nginx\"]' -m 'with my page' web mypage:2")]
 pub struct CommitArgs {
     /// Author of the image, such as 'Ada <ada@example.com>'
@@ -160,7 +159,7 @@ pub struct CommitArgs {
     pub image: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     override_usage = "hoist cp [OPTIONS] CONTAINER:SRC_PATH DEST_PATH|-\n       hoist cp [OPTIONS] SRC_PATH|- CONTAINER:DEST_PATH",
     after_help = "Examples:
@@ -184,7 +183,7 @@ pub struct CpArgs {
     pub destination: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     override_usage = "hoist exec [OPTIONS] CONTAINER COMMAND [ARG...]",
     after_help = "Examples:\n  hoist exec -it web sh\n  hoist exec -e DEBUG=1 -w /srv web ./migrate --dry-run"
@@ -222,7 +221,7 @@ pub struct ExecArgs {
     pub words: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist export -o web.tar web")]
 pub struct ExportArgs {
     /// Write to a file instead of standard output
@@ -233,7 +232,7 @@ pub struct ExportArgs {
     pub container: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist container inspect -f '{{.State.Status}}' web")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -247,7 +246,7 @@ pub struct InspectArgs {
     pub containers: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist kill -s HUP web")]
 pub struct KillArgs {
     /// Signal to send [default: KILL]
@@ -258,7 +257,7 @@ pub struct KillArgs {
     pub containers: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  hoist logs -f --tail 20 web\n  hoist logs --since 10m -t web")]
 pub struct LogsArgs {
     /// Show the extra attributes given to the log driver
@@ -284,7 +283,7 @@ pub struct LogsArgs {
     pub container: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist port web 80/tcp")]
 pub struct PortArgs {
     /// Name or id
@@ -296,7 +295,7 @@ pub struct PortArgs {
 }
 
 // `prune` for containers and networks.
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist container prune --filter until=24h")]
 pub struct PruneArgs {
     /// Remove only what matches a condition, such as until=24h or label=KEY
@@ -307,7 +306,7 @@ pub struct PruneArgs {
     pub force: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist rename web web-old")]
 pub struct RenameArgs {
     /// Name or id
@@ -317,7 +316,7 @@ pub struct RenameArgs {
     pub name: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist restart -t 30 db")]
 pub struct RestartArgs {
     /// Stop signal to send [default: the container's own, usually TERM]
@@ -331,7 +330,7 @@ pub struct RestartArgs {
     pub containers: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist stop -t 30 db")]
 pub struct StopArgs {
     /// Stop signal to send [default: the container's own, usually TERM]
@@ -345,7 +344,7 @@ pub struct StopArgs {
     pub containers: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist rm -f $(hoist ps -aq)")]
 pub struct RmArgs {
     /// Kill running containers first, and ignore containers that do not exist
@@ -362,7 +361,7 @@ pub struct RmArgs {
     pub containers: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  hoist start -ai builder\n  hoist start --checkpoint before-lunch web")]
 pub struct StartArgs {
     /// Attach to the container's output and forward signals
@@ -385,7 +384,7 @@ pub struct StartArgs {
     pub containers: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist stats --no-stream")]
 pub struct StatsArgs {
     /// Include stopped containers
@@ -404,7 +403,7 @@ pub struct StatsArgs {
     pub containers: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(override_usage = "hoist top CONTAINER [PS OPTIONS]", after_help = "Example:\n  hoist top web -o pid,args")]
 pub struct TopArgs {
     /// Name or id, then options for ps
@@ -412,7 +411,7 @@ pub struct TopArgs {
     pub words: Vec<OsString>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist update --memory 512m --restart unless-stopped web")]
 pub struct UpdateArgs {
     #[command(flatten)]

@@ -1,7 +1,6 @@
 //! Commands for contexts: named daemons.
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::ListFormat;
 
@@ -32,7 +31,7 @@ pub enum ContextCommand {
     Use(UseArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist context create far --docker host=ssh://root@10.0.0.1
   hoist context create far --docker host=tcp://10.0.0.1:2376,ca=ca.pem,cert=cert.pem,key=key.pem")]
@@ -50,7 +49,7 @@ pub struct CreateArgs {
     pub name: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context update far --description 'server in the basement'")]
 pub struct UpdateArgs {
     /// Description of the context
@@ -63,7 +62,7 @@ pub struct UpdateArgs {
     pub name: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  hoist context export far far.tar   (on another machine: hoist context import far far.tar)"
 )]
@@ -75,7 +74,7 @@ pub struct ExportArgs {
     pub file: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context import far far.tar")]
 pub struct ImportArgs {
     #[arg(value_name = "CONTEXT")]
@@ -85,7 +84,7 @@ pub struct ImportArgs {
     pub file: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context inspect -f '{{.Endpoints.docker.Host}}' far")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -96,7 +95,7 @@ pub struct InspectArgs {
     pub names: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context ls")]
 pub struct LsArgs {
     #[command(flatten)]
@@ -106,7 +105,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context rm far")]
 pub struct RmArgs {
     /// Remove even the current context, and ignore contexts that do not exist
@@ -116,7 +115,7 @@ pub struct RmArgs {
     pub names: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context use far; hoist ps; hoist context use default")]
 pub struct UseArgs {
     #[arg(value_name = "CONTEXT")]

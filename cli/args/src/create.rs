@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use hoist_macros::Flags;
+use clap::Args;
 
 // `hoist run`
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,
     override_usage = "hoist run [OPTIONS] IMAGE [COMMAND] [ARG...]",
@@ -29,7 +29,7 @@ pub struct RunArgs {
 }
 
 // `hoist create`
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,
     override_usage = "hoist create [OPTIONS] IMAGE [COMMAND] [ARG...]",
@@ -41,7 +41,7 @@ pub struct CreateArgs {
 }
 
 // The flags that `run` and `create` share.
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct CreateFlags {
     #[command(flatten)]
     pub process: ProcessFlags,
@@ -62,7 +62,7 @@ pub struct CreateFlags {
     pub words: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Process")]
 pub struct ProcessFlags {
     /// Attach to stdin, stdout or stderr
@@ -103,7 +103,7 @@ pub struct ProcessFlags {
     pub help: Option<bool>,
 }
 
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Network")]
 pub struct NetworkFlags {
     /// Add an entry to /etc/hosts; the IP host-gateway is this machine's
@@ -156,7 +156,7 @@ pub struct NetworkFlags {
     pub publish_all: bool,
 }
 
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Storage")]
 pub struct StorageFlags {
     /// Attach a mount: type=bind|volume|tmpfs,src=…,dst=…[,readonly]
@@ -186,7 +186,7 @@ pub struct StorageFlags {
 }
 
 // Limits that `update` can change too.
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct UpdatableLimits {
     /// Block I/O weight, 10 to 1000
     #[arg(long, value_name = "WEIGHT")]
@@ -229,7 +229,7 @@ pub struct UpdatableLimits {
     pub pids_limit: Option<i64>,
 }
 
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Resources")]
 pub struct ResourceFlags {
     #[command(flatten)]
@@ -278,7 +278,7 @@ pub struct ResourceFlags {
     pub ulimit: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Security and namespaces")]
 pub struct SecurityFlags {
     /// Add a Linux capability
@@ -316,7 +316,7 @@ pub struct SecurityFlags {
     pub uts: Option<String>,
 }
 
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Container")]
 pub struct LifecycleFlags {
     /// Add an annotation for the OCI runtime
@@ -388,7 +388,7 @@ pub struct LifecycleFlags {
 }
 
 // Flags that apply only to Windows; they are refused by name.
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct WindowsFlags {
     #[arg(long, hide = true)]
     pub cpu_count: Option<i64>,

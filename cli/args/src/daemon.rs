@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use hoist_macros::Flags;
+use clap::Args;
 use serde_json::{Map, Value, json};
 
 /// A value that does not have the format its flag expects.
@@ -16,7 +16,7 @@ pub struct BadDaemonFlag {
 
 // Not a doc comment: clap would show it as the command's help. Flags have no defaults here, so that settings that are
 // not given can come from the file.
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct DaemonFlags {
     /// Configuration file, in the format of Docker's daemon.json [default: /etc/hoist/daemon.json]
     #[arg(long, value_name = "FILE")]

@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
-use clap::{Subcommand, ValueEnum};
-use hoist_macros::Flags;
+use clap::{Args, Subcommand, ValueEnum};
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Examples:
@@ -63,7 +62,7 @@ pub enum UserCommand {
     },
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist dashboard user add --role act anna")]
 pub struct AddUserArgs {
     #[arg(value_name = "NAME")]

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Subcommand, ValueEnum};
-use hoist_macros::Flags;
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::ListFormat;
 
@@ -40,7 +39,7 @@ pub enum CdiCommand {
     List(CdiListArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist device ls --format '{{.Name}}\\t{{.Holders}}'")]
 pub struct LsArgs {
     #[command(flatten)]
@@ -50,7 +49,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist device inspect -f '{{.Model}}' nvidia.com/gpu=0")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -60,7 +59,7 @@ pub struct InspectArgs {
     pub devices: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist device set-aside --reason 'fan is broken' nvidia.com/gpu=3")]
 pub struct SetAsideArgs {
     /// Reason to show to users who request the device
@@ -70,14 +69,14 @@ pub struct SetAsideArgs {
     pub devices: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist device return nvidia.com/gpu=3")]
 pub struct ReturnArgs {
     #[arg(value_name = "KIND=NAME", required = true)]
     pub devices: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist device cdi generate --output /etc/cdi/nvidia.yaml")]
 pub struct GenerateArgs {
     /// Kind of devices, such as nvidia.com/gpu [default: the first kind found]
@@ -97,6 +96,6 @@ pub enum Form {
     Yaml,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist device cdi list")]
 pub struct CdiListArgs {}

@@ -1,7 +1,6 @@
 //! Commands for secrets and configs, which work alike.
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::ListFormat;
 
@@ -41,7 +40,7 @@ pub enum ConfigCommand {
     Update(UpdateArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  printf s3cret | hoist secret create key -")]
 pub struct SecretCreateArgs {
     /// Secret driver that provides the contents
@@ -51,7 +50,7 @@ pub struct SecretCreateArgs {
     pub plain: CreateArgs,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist config create nginx.conf ./nginx.conf")]
 pub struct CreateArgs {
     /// Add a label
@@ -67,7 +66,7 @@ pub struct CreateArgs {
     pub file: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist secret update key ./new-key")]
 pub struct UpdateArgs {
     /// Exit immediately instead of waiting until the services are updated
@@ -83,7 +82,7 @@ pub struct UpdateArgs {
     pub file: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist secret inspect --pretty key")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -96,7 +95,7 @@ pub struct InspectArgs {
     pub names: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist secret ls --filter name=key")]
 pub struct LsArgs {
     /// Filter by a condition on id, label or name
@@ -109,7 +108,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist secret rm key")]
 pub struct RmArgs {
     #[arg(value_name = "NAME", required = true)]

@@ -1,7 +1,6 @@
 //! Commands for the GPUs of all nodes.
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::ListFormat;
 
@@ -20,7 +19,7 @@ pub enum GpuCommand {
     Return(ReturnArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist gpu ls --format '{{.Node}} {{.Device}} {{.Utilisation}}'")]
 pub struct LsArgs {
     #[command(flatten)]
@@ -32,7 +31,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct Which {
     /// Show only the devices of this node
     #[arg(long, value_name = "NODE")]
@@ -42,7 +41,7 @@ pub struct Which {
     pub all: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist gpu top --no-stream --format json")]
 pub struct TopArgs {
     #[command(flatten)]
@@ -54,7 +53,7 @@ pub struct TopArgs {
     pub format: ListFormat,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist gpu drain --node lab2 --reason 'fan is broken' nvidia.com/gpu=3")]
 pub struct DrainArgs {
     /// Node that has the devices [default: this node]
@@ -67,7 +66,7 @@ pub struct DrainArgs {
     pub devices: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist gpu return --node lab2 nvidia.com/gpu=3")]
 pub struct ReturnArgs {
     /// Node that has the devices [default: this node]

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::ListFormat;
 
@@ -39,7 +38,7 @@ pub enum ImageCommand {
     Tag(TagArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist history --no-trunc nginx")]
 pub struct HistoryArgs {
     #[command(flatten)]
@@ -60,7 +59,7 @@ pub struct HistoryArgs {
     pub image: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist import -c 'CMD [\"/bin/sh\"]' rootfs.tar mine:1")]
 pub struct ImportArgs {
     /// Dockerfile instruction to apply to the image
@@ -80,7 +79,7 @@ pub struct ImportArgs {
     pub image: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist image inspect -f '{{.Config.Cmd}}' nginx")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -93,7 +92,7 @@ pub struct InspectArgs {
     pub images: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist load -i images.tar")]
 pub struct LoadArgs {
     /// Read from a file instead of standard input
@@ -107,7 +106,7 @@ pub struct LoadArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist images --filter dangling=true
   hoist images --format '{{.Repository}}:{{.Tag}} {{.Size}}'")]
@@ -137,7 +136,7 @@ pub struct LsArgs {
     pub repository: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist image prune -a --filter until=240h")]
 pub struct PruneArgs {
     /// Remove all images that no container uses, not only those without a name
@@ -151,7 +150,7 @@ pub struct PruneArgs {
     pub force: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist pull --platform linux/arm64 debian:12")]
 pub struct PullArgs {
     /// Download all tags of the repository
@@ -170,7 +169,7 @@ pub struct PullArgs {
     pub image: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist push registry.example.com/team/app:1.2")]
 pub struct PushArgs {
     /// Upload all tags of the repository
@@ -189,7 +188,7 @@ pub struct PushArgs {
     pub image: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist rmi debian:11 mine:old")]
 pub struct RmArgs {
     /// Remove images even if stopped containers use them or they have other names
@@ -205,7 +204,7 @@ pub struct RmArgs {
     pub images: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist save -o images.tar web:1 db:1")]
 pub struct SaveArgs {
     /// Write to a file instead of standard output
@@ -218,7 +217,7 @@ pub struct SaveArgs {
     pub images: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist tag app:latest registry.example.com/team/app:1.2")]
 pub struct TagArgs {
     #[arg(value_name = "SOURCE_IMAGE[:TAG]")]

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::{
     ListFormat,
@@ -69,7 +68,7 @@ pub enum JobCommand {
     Rm(NamesArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,
     override_usage = "hoist job run [OPTIONS] IMAGE [COMMAND] [ARG...]",
@@ -83,7 +82,7 @@ pub struct RunArgs {
     pub submit: SubmitFlags,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,
     override_usage = "hoist job submit [OPTIONS] IMAGE [COMMAND] [ARG...]",
@@ -99,7 +98,7 @@ pub struct SubmitArgs {
 }
 
 // The flags that `run` and `submit` share: those for jobs, and those of `hoist run`.
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct SubmitFlags {
     #[command(flatten)]
     pub job: JobFlags,
@@ -138,7 +137,7 @@ impl SubmitFlags {
     }
 }
 
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Job")]
 pub struct JobFlags {
     /// Number of tasks to start together, each with the requested resources [default: 1]
@@ -222,7 +221,7 @@ pub struct JobFlags {
 }
 
 // Selects jobs by owner or state.
-#[derive(Debug, Default, Flags)]
+#[derive(Debug, Default, Args)]
 pub struct WhichJobs {
     /// Only your own jobs
     #[arg(long)]
@@ -235,7 +234,7 @@ pub struct WhichJobs {
     pub state: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  hoist job ls --me\n  hoist job ls --user ann --state running")]
 pub struct LsArgs {
     /// Include finished jobs
@@ -250,7 +249,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist job show 12 --format '{{.State}}'")]
 pub struct ShowArgs {
     /// Output format: json or a Go template
@@ -261,7 +260,7 @@ pub struct ShowArgs {
     pub jobs: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist job logs -f 12")]
 pub struct LogsArgs {
     /// Follow the output
@@ -281,7 +280,7 @@ pub struct LogsArgs {
     pub job: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist job attach --rank 1 12")]
 pub struct OneArgs {
     /// Task of the job; the first is 0
@@ -292,7 +291,7 @@ pub struct OneArgs {
     pub job: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     override_usage = "hoist job exec [OPTIONS] JOB COMMAND [ARG...]",
     after_help = "Examples:\n  hoist job exec 12 nvidia-smi\n  hoist job exec -it --rank 1 12 bash"
@@ -321,7 +320,7 @@ pub struct ExecArgs {
     pub words: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist job forward 12 9000:8888")]
 pub struct ForwardArgs {
     /// Task of the job; the first is 0
@@ -349,7 +348,7 @@ pub enum CronCommand {
     Rm(CronNamesArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist job cron ls --format '{{.Name}} {{.Next}}'")]
 pub struct CronLsArgs {
     #[command(flatten)]
@@ -359,14 +358,14 @@ pub struct CronLsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist job cron pause nightly")]
 pub struct CronNamesArgs {
     #[arg(value_name = "NAME", required = true)]
     pub names: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct NamesArgs {
     /// Job number (for an array, all its jobs), NUMBER_INDEX or name
     #[arg(value_name = "JOB", required_unless_present_any = ["me", "user", "state"])]
@@ -375,7 +374,7 @@ pub struct NamesArgs {
     pub which: WhichJobs,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist job update --time 8h --priority 5 12
   hoist job update --partition long 13            only the time limit of a running job can change")]
@@ -407,7 +406,7 @@ pub struct UpdateArgs {
 }
 
 // `hoist queue`
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist queue                      pending jobs, why they wait, and when they are expected to start
   hoist queue rules                print the queue's rules as YAML
@@ -430,7 +429,7 @@ pub enum QueueCommand {
 }
 
 // `hoist usage`
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist usage --since 2026-11-01
   hoist usage --by project --format csv")]
@@ -450,7 +449,7 @@ pub struct UsageArgs {
 }
 
 // Slurm's commands parse their own arguments.
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct SlurmArgs {
     #[arg(value_name = "ARG", trailing_var_arg = true, allow_hyphen_values = true)]
     pub words: Vec<String>,

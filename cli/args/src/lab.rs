@@ -1,7 +1,6 @@
 //! Commands for labs: clusters of simulated machines in network namespaces.
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::ListFormat;
 
@@ -33,14 +32,14 @@ pub enum LabCommand {
 }
 
 // Selects a lab.
-#[derive(Debug, Clone, Flags)]
+#[derive(Debug, Clone, Args)]
 pub struct Which {
     /// Name of the lab
     #[arg(long = "lab", value_name = "NAME", default_value = "lab")]
     pub name: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:
   hoist lab up --managers 3 --workers 4
   hoist -c lab-m1 node ls")]
@@ -64,14 +63,14 @@ pub struct UpArgs {
     pub lab: Which,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab down")]
 pub struct DownArgs {
     #[command(flatten)]
     pub lab: Which,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab ls --format '{{.Name}} {{.Address}}'")]
 pub struct LsArgs {
     #[command(flatten)]
@@ -84,7 +83,7 @@ pub struct LsArgs {
     pub lab: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab exec w1 -- wget -qO- http://10.213.0.1:8080")]
 pub struct ExecArgs {
     #[command(flatten)]
@@ -95,7 +94,7 @@ pub struct ExecArgs {
     pub command: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist lab cut m1                  isolate m1
   hoist lab cut m1 w1 w2            isolate three machines, which still reach each other
@@ -117,7 +116,7 @@ pub struct CutArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab heal")]
 pub struct HealArgs {
     #[command(flatten)]
@@ -127,7 +126,7 @@ pub struct HealArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab slow w1 --rate 1m")]
 pub struct SlowArgs {
     /// Maximum rate at which a machine sends, in bytes per second
@@ -148,7 +147,7 @@ pub struct SlowArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab kill m1")]
 pub struct KillArgs {
     /// Kill only the daemon; containers keep running
@@ -160,7 +159,7 @@ pub struct KillArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab start m1")]
 pub struct NodesArgs {
     #[command(flatten)]

@@ -28,13 +28,11 @@ pub mod service;
 pub mod stack;
 pub mod swarm;
 pub mod system;
-mod table;
 pub mod volume;
 
 use std::{ffi::OsString, path::PathBuf};
 
-use clap::{Parser, Subcommand};
-use hoist_macros::Flags;
+use clap::{Args, Parser, Subcommand};
 
 use daemon::DaemonFlags;
 
@@ -62,7 +60,7 @@ pub struct Cli {
 }
 
 // The flags before the command.
-#[derive(Debug, Clone, Flags)]
+#[derive(Debug, Clone, Args)]
 pub struct Global {
     /// Daemon to connect to: unix://PATH, ssh://USER@HOST or tcp://HOST:PORT [env: HOIST_HOST, DOCKER_HOST]
     #[arg(short = 'H', long, value_name = "HOST")]
@@ -93,7 +91,6 @@ pub struct Global {
     pub config: Option<PathBuf>,
     /// Print the version
     #[arg(short = 'v', long, action = clap::ArgAction::Version)]
-    #[expect(dead_code, reason = "clap prints the version and exits")]
     version: Option<bool>,
 }
 
@@ -432,7 +429,7 @@ top_level! {
     Completion(CompletionArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     after_help = "Files that a container without root gives to another user belong to one of your subordinate ids outside.
 This command makes you root over these ids, and over your own files.
@@ -448,13 +445,13 @@ pub struct UnshareArgs {
 }
 
 // Arguments that are passed on unchanged to another command line: the OCI runtime's or Apptainer's.
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct OciArgs {
     #[arg(value_name = "ARG", trailing_var_arg = true, allow_hyphen_values = true)]
     pub args: Vec<OsString>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist completion bash > /etc/bash_completion.d/hoist")]
 pub struct CompletionArgs {
     #[arg(value_name = "SHELL")]
@@ -462,7 +459,7 @@ pub struct CompletionArgs {
 }
 
 // `--format` for lists.
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct ListFormat {
     /// Output format: table, json, 'table TEMPLATE' or a Go template
     #[arg(long, value_name = "FORMAT")]

@@ -1,7 +1,6 @@
 //! Commands for manifest lists, which hold the images of several platforms under one name.
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 // `hoist manifest …`
 #[derive(Debug, Subcommand)]
@@ -19,7 +18,7 @@ pub enum ManifestCommand {
     Rm(RmArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:
   hoist manifest annotate --arch arm64 --variant v8 example.com/app:1 example.com/app:1-arm64")]
 pub struct AnnotateArgs {
@@ -44,7 +43,7 @@ pub struct AnnotateArgs {
     pub manifest: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:
   hoist manifest create example.com/app:1 example.com/app:1-amd64 example.com/app:1-arm64")]
 pub struct CreateArgs {
@@ -60,7 +59,7 @@ pub struct CreateArgs {
     pub manifests: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     override_usage = "hoist manifest inspect [OPTIONS] [MANIFEST_LIST] MANIFEST",
     after_help = "Example:\n  hoist manifest inspect -v busybox:latest"
@@ -76,7 +75,7 @@ pub struct InspectArgs {
     pub names: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist manifest push --purge example.com/app:1")]
 pub struct PushArgs {
     /// Allow a registry with plain HTTP or an untrusted certificate
@@ -89,7 +88,7 @@ pub struct PushArgs {
     pub list: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist manifest rm example.com/app:1")]
 pub struct RmArgs {
     #[arg(value_name = "MANIFEST_LIST", required = true)]

@@ -1,7 +1,6 @@
 //! Commands for networks.
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::{ListFormat, container::PruneArgs};
 
@@ -27,7 +26,7 @@ pub enum NetworkCommand {
     Rm(RmArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist network connect --alias db backend postgres")]
 pub struct ConnectArgs {
     /// Additional name of the container on the network
@@ -57,7 +56,7 @@ pub struct ConnectArgs {
     pub container: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist network create --subnet 10.9.0.0/24 --internal backend")]
 pub struct CreateArgs {
     /// Let standalone containers attach to the network
@@ -115,7 +114,7 @@ pub struct CreateArgs {
     pub name: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist network disconnect backend postgres")]
 pub struct DisconnectArgs {
     /// Disconnect the container even if it no longer exists
@@ -127,7 +126,7 @@ pub struct DisconnectArgs {
     pub container: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist network inspect -f '{{range .Containers}}{{.Name}} {{end}}' backend")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -140,7 +139,7 @@ pub struct InspectArgs {
     pub networks: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist network ls --filter driver=bridge")]
 pub struct LsArgs {
     /// Filter by a condition, such as driver=bridge, name=TEXT, label=KEY
@@ -156,7 +155,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist network rm backend")]
 pub struct RmArgs {
     /// Ignore networks that do not exist

@@ -1,7 +1,6 @@
 //! Commands for nodes.
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::{ListFormat, service::TaskList};
 
@@ -27,14 +26,14 @@ pub enum NodeCommand {
     Update(UpdateArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist node promote worker1")]
 pub struct NamesArgs {
     #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist node inspect --pretty self")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -47,7 +46,7 @@ pub struct InspectArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist node ls --filter role=manager")]
 pub struct LsArgs {
     /// Filter by a condition, such as role=manager, name=TEXT, node.label=KEY
@@ -60,7 +59,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist node ps worker1")]
 pub struct PsArgs {
     #[command(flatten)]
@@ -69,7 +68,7 @@ pub struct PsArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist node rm worker1")]
 pub struct RmArgs {
     /// Remove nodes even if they are up
@@ -79,7 +78,7 @@ pub struct RmArgs {
     pub nodes: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist node update --availability drain worker1")]
 pub struct UpdateArgs {
     /// Availability of the node: active, pause or drain

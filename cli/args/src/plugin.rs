@@ -2,8 +2,7 @@
 
 use std::ffi::OsString;
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::ListFormat;
 
@@ -35,7 +34,7 @@ pub enum PluginCommand {
     Upgrade(NamedArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist plugin ls")]
 pub struct LsArgs {
     /// Filter by a condition, such as enabled=true
@@ -51,7 +50,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct InspectArgs {
     /// Output format: json or a Go template
     #[arg(short, long, value_name = "FORMAT")]
@@ -60,13 +59,13 @@ pub struct InspectArgs {
     pub plugins: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct NamedArgs {
     #[arg(value_name = "PLUGIN")]
     pub plugin: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct NamesArgs {
     /// Remove plugins even if they are in use
     #[arg(short, long)]
@@ -75,7 +74,7 @@ pub struct NamesArgs {
     pub plugins: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct SetArgs {
     #[arg(value_name = "PLUGIN")]
     pub plugin: String,
@@ -84,7 +83,7 @@ pub struct SetArgs {
 }
 
 // Ignored, as the command is always refused.
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct RefusedArgs {
     #[arg(value_name = "ARG", trailing_var_arg = true, allow_hyphen_values = true)]
     pub args: Vec<OsString>,

@@ -1,8 +1,8 @@
 //! Commands for registries.
 
-use hoist_macros::Flags;
+use clap::Args;
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  pass show registry | hoist login -u me --password-stdin registry.example.com")]
 pub struct LoginArgs {
     /// Password or access token; other users of this machine can see it, so prefer --password-stdin
@@ -18,7 +18,7 @@ pub struct LoginArgs {
     pub server: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist logout registry.example.com")]
 pub struct LogoutArgs {
     /// Registry [default: Docker Hub]
@@ -26,7 +26,7 @@ pub struct LogoutArgs {
     pub server: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist search --filter is-official=true nginx")]
 pub struct SearchArgs {
     /// Filter by a condition, such as is-official=true or stars=3

@@ -1,7 +1,6 @@
 //! Commands for services.
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::ListFormat;
 
@@ -34,7 +33,7 @@ pub enum ServiceCommand {
 }
 
 // The flags that `create` and `update` share.
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct SharedFlags {
     /// Exit immediately instead of waiting until the service has converged
     #[arg(short, long)]
@@ -200,7 +199,7 @@ pub struct SharedFlags {
     pub cap_drop: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist service create --name web --replicas 3 -p 80:80 nginx
   hoist service create --name migrate --mode replicated-job --restart-condition none app ./migrate")]
@@ -277,7 +276,7 @@ pub struct CreateArgs {
     pub command: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist service update --image nginx:2 --update-parallelism 2 web
   hoist service update --secret-rm key --secret-add source=key2,target=key web")]
@@ -408,7 +407,7 @@ pub struct UpdateArgs {
     pub service: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist service inspect --pretty web")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -421,7 +420,7 @@ pub struct InspectArgs {
     pub services: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist service logs -f --tail 20 web")]
 pub struct LogsArgs {
     /// Show the extra attributes given to the log driver
@@ -455,7 +454,7 @@ pub struct LogsArgs {
     pub name: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist service ls --filter mode=global")]
 pub struct LsArgs {
     /// Filter by a condition on id, label, mode or name
@@ -469,7 +468,7 @@ pub struct LsArgs {
 }
 
 // The flags that lists of tasks share.
-#[derive(Debug, Clone, Flags)]
+#[derive(Debug, Clone, Args)]
 pub struct TaskList {
     /// Filter by a condition on desired-state, id, name or node
     #[arg(short, long = "filter", value_name = "KEY=VALUE")]
@@ -487,7 +486,7 @@ pub struct TaskList {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist service ps --filter desired-state=running web")]
 pub struct PsArgs {
     #[command(flatten)]
@@ -496,14 +495,14 @@ pub struct PsArgs {
     pub services: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist service rm web")]
 pub struct NamesArgs {
     #[arg(value_name = "SERVICE", required = true)]
     pub services: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist service rollback web")]
 pub struct RollbackArgs {
     /// Exit immediately instead of waiting until the service has converged
@@ -516,7 +515,7 @@ pub struct RollbackArgs {
     pub service: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist service scale web=5 worker=2")]
 pub struct ScaleArgs {
     /// Exit immediately instead of waiting until the services have converged
@@ -526,7 +525,7 @@ pub struct ScaleArgs {
     pub services: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist explain web.1")]
 pub struct ExplainArgs {
     /// Print JSON
@@ -537,7 +536,7 @@ pub struct ExplainArgs {
     pub task: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist service rebalance web")]
 pub struct RebalanceArgs {
     /// Exit immediately instead of waiting until the tasks have moved

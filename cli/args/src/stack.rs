@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{ArgAction, Subcommand, ValueEnum};
-use hoist_macros::Flags;
+use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
 use super::{ListFormat, service::TaskList};
 
@@ -28,7 +27,7 @@ pub enum StackCommand {
     Services(ServicesArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist stack config -c compose.yaml")]
 pub struct ConfigArgs {
     /// Compose file; - is standard input
@@ -48,7 +47,7 @@ pub enum Resolve {
     Never,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist stack deploy -c compose.yaml --prune shop")]
 pub struct DeployArgs {
     /// Compose file; - is standard input [default: the one in this directory]
@@ -74,14 +73,14 @@ pub struct DeployArgs {
     pub stack: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist stack ls --format '{{.Name}}'")]
 pub struct LsArgs {
     #[command(flatten)]
     pub format: ListFormat,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist stack ps --filter desired-state=running shop")]
 pub struct PsArgs {
     #[command(flatten)]
@@ -90,7 +89,7 @@ pub struct PsArgs {
     pub stack: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist stack rm shop")]
 pub struct RmArgs {
     /// Exit immediately; --detach=false waits until everything is removed
@@ -101,7 +100,7 @@ pub struct RmArgs {
     pub stacks: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist stack services shop")]
 pub struct ServicesArgs {
     /// Filter by a condition on id, label, mode or name

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 // `hoist swarm …`
 #[derive(Debug, Subcommand)]
@@ -43,7 +42,7 @@ pub enum SnapshotCommand {
     Save(SaveArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist swarm snapshot save swarm.snapshot")]
 pub struct SaveArgs {
     /// File with the encryption key [default: a new key, which is printed]
@@ -57,7 +56,7 @@ pub struct SaveArgs {
     pub file: PathBuf,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist swarm snapshot restore swarm.snapshot < key")]
 pub struct RestoreArgs {
     /// Address to advertise to other nodes: an address or an interface, optionally with :PORT
@@ -78,7 +77,7 @@ pub struct RestoreArgs {
 }
 
 // The settings that `init` and `update` share.
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct Settings {
     /// Validity period of node certificates [default: 2160h]
     #[arg(long, value_name = "DURATION")]
@@ -103,7 +102,7 @@ pub struct Settings {
     pub autolock: Option<bool>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist swarm init --advertise-addr 10.0.0.1")]
 pub struct InitArgs {
     /// Address to advertise to other nodes: an address or an interface, optionally with :PORT
@@ -134,7 +133,7 @@ pub struct InitArgs {
     pub settings: Settings,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist swarm join --token SWMTKN-1-… 10.0.0.1:2377")]
 pub struct JoinArgs {
     /// Address to advertise to other nodes [default: the address that the manager sees]
@@ -157,7 +156,7 @@ pub struct JoinArgs {
     pub manager: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist swarm join-token -q worker")]
 pub struct JoinTokenArgs {
     /// Print only the token
@@ -171,7 +170,7 @@ pub struct JoinTokenArgs {
     pub role: String,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist swarm leave --force")]
 pub struct LeaveArgs {
     /// Leave even if this node is a manager
@@ -179,7 +178,7 @@ pub struct LeaveArgs {
     pub force: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist swarm unlock-key --rotate")]
 pub struct UnlockKeyArgs {
     /// Print only the key
@@ -190,14 +189,14 @@ pub struct UnlockKeyArgs {
     pub rotate: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist swarm update --dispatcher-heartbeat 1s")]
 pub struct UpdateArgs {
     #[command(flatten)]
     pub settings: Settings,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist swarm ca --rotate")]
 pub struct CaArgs {
     /// Certificate of the new root CA, in PEM format

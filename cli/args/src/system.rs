@@ -1,7 +1,6 @@
 //! Commands for the daemon as a whole, and for objects of any kind.
 
-use clap::{Subcommand, ValueEnum};
-use hoist_macros::Flags;
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::ListFormat;
 
@@ -25,7 +24,7 @@ pub enum SystemCommand {
     DialStdio,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist system df -v")]
 pub struct DfArgs {
     #[command(flatten)]
@@ -35,7 +34,7 @@ pub struct DfArgs {
     pub verbose: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist events --since 10m --until 0s
   hoist events --filter type=container --format '{{.Action}} {{.Actor.Attributes.name}}'")]
@@ -54,7 +53,7 @@ pub struct EventsArgs {
     pub until: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist info -f '{{.CgroupVersion}}'")]
 pub struct InfoArgs {
     /// Output format: json or a Go template
@@ -62,7 +61,7 @@ pub struct InfoArgs {
     pub format: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist version -f '{{.Server.Version}}'")]
 pub struct VersionArgs {
     /// Output format: json or a Go template
@@ -70,7 +69,7 @@ pub struct VersionArgs {
     pub format: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist system prune -a --volumes")]
 pub struct PruneArgs {
     /// Remove all images that no container uses, not only those without a name
@@ -87,7 +86,7 @@ pub struct PruneArgs {
     pub volumes: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist inspect web
   hoist inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' web

@@ -1,7 +1,6 @@
 //! Commands for volumes.
 
-use clap::Subcommand;
-use hoist_macros::Flags;
+use clap::{Args, Subcommand};
 
 use super::ListFormat;
 
@@ -23,7 +22,7 @@ pub enum VolumeCommand {
     Rm(RmArgs),
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist volume create data
   hoist volume create -o type=nfs -o o=addr=10.0.0.5,rw -o device=:/srv shared")]
@@ -45,7 +44,7 @@ pub struct CreateArgs {
     pub name: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist volume inspect -f '{{.Mountpoint}}' data")]
 pub struct InspectArgs {
     /// Output format: json or a Go template
@@ -55,7 +54,7 @@ pub struct InspectArgs {
     pub volumes: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist volume ls -q --filter dangling=true")]
 pub struct LsArgs {
     /// Filter by a condition, such as dangling=true, name=TEXT, label=KEY
@@ -68,7 +67,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist volume prune -a")]
 pub struct PruneArgs {
     /// Remove all unused volumes, not only anonymous ones
@@ -82,7 +81,7 @@ pub struct PruneArgs {
     pub force: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist volume rm data")]
 pub struct RmArgs {
     /// Ignore volumes that do not exist

@@ -6,6 +6,7 @@ mod file;
 mod helper;
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     path::Path,
     sync::{Mutex, PoisonError},
 };
@@ -14,8 +15,8 @@ use base64::{
     Engine,
     engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE},
 };
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap, SortedSet, json};
-use serde::Serialize;
+use hoist_toolbox::json;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{Context, failure::Failure, printer::Printer};
@@ -29,22 +30,22 @@ pub const HUB: &str = "https://index.docker.io/v1/";
 const VARIABLE: &str = "DOCKER_AUTH_CONFIG";
 
 /// The settings of `config.json` for registries.
-#[derive(Debug, Clone, Default, DeserializeFields)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Config {
-    auths: SortedMap<String, Entry>,
+    auths: BTreeMap<String, Entry>,
     creds_store: Option<String>,
-    cred_helpers: SortedMap<String, String>,
+    cred_helpers: BTreeMap<String, String>,
     /// The credentials from [`VARIABLE`].
     #[serde(skip)]
-    variable: SortedMap<String, Entry>,
+    variable: BTreeMap<String, Entry>,
     /// The whole file, so that its other settings are preserved.
     #[serde(skip)]
     whole: Map<String, Value>,
 }
 
 /// The credentials of a registry as they are stored.
-#[derive(Debug, Clone, Default, DeserializeFields, Serialize)]
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
 struct Entry {
     /// `NAME:PASSWORD` in base64. It takes precedence over the two fields in plain text, which other programs write.
@@ -121,7 +122,7 @@ fn host(key: &str) -> &str {
     key.split('/').next().unwrap_or_default()
 }
 
-fn entry<'e>(entries: &'e SortedMap<String, Entry>, registry: &str) -> Option<&'e Entry> {
+fn entry<'e>(entries: &'e BTreeMap<String, Entry>, registry: &str) -> Option<&'e Entry> {
     let similar = || entries.iter().find(|(key, _)| host(key) == host(registry)).map(|(_, entry)| entry);
     entries.get(registry).or_else(similar)
 }
@@ -177,7 +178,7 @@ impl Config {
 
     /// Removes credentials. Returns whether there were any, and the error if the helper failed.
     pub fn erase(&mut self, registry: &str) -> (bool, Option<Failure>) {
-        let doomed: Vec<String> = self.auths.keys().filter(|key| host(key) == host(registry)).cloned().collect_vec();
+        let doomed: Vec<String> = self.auths.keys().filter(|key| host(key) == host(registry)).cloned().collect();
         for key in &doomed {
             self.auths.remove(key);
             self.kept().remove(key);
@@ -201,14 +202,14 @@ impl Config {
 }
 
 /// Returns the credentials from [`VARIABLE`].
-fn variable_entries(text: &str) -> Result<SortedMap<String, Entry>, Failure> {
-    #[derive(Default, DeserializeFields)]
+fn variable_entries(text: &str) -> Result<BTreeMap<String, Entry>, Failure> {
+    #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Auths {
-        auths: SortedMap<String, Entry>,
+        auths: BTreeMap<String, Entry>,
     }
     if text.trim().is_empty() {
-        return Ok(SortedMap::new());
+        return Ok(BTreeMap::new());
     }
     let auths: Auths = hoist_docker::json::parse(text.as_bytes()).map_err(|err| {
         Failure::new(format!("the variable {VARIABLE}: {}", err.message))
@@ -246,9 +247,9 @@ pub fn header_for(cx: &Context, image: &str) -> Result<Option<String>, Failure> 
 /// Returns the contents of a `config.json` with the credentials for all registries, for use without their helpers.
 pub fn all(cx: &Context) -> Result<String, Failure> {
     let config = Config::load(&cx.config_dir)?;
-    let registries: SortedSet<&String> =
+    let registries: BTreeSet<&String> =
         config.auths.keys().chain(config.cred_helpers.keys()).chain(config.variable.keys()).collect();
-    let mut auths = SortedMap::new();
+    let mut auths = BTreeMap::new();
     for registry in registries {
         let Some(found) = for_registry(cx, registry)? else { continue };
         auths.insert(registry, Entry::of(&found));
@@ -258,7 +259,7 @@ pub fn all(cx: &Context) -> Result<String, Failure> {
 
 /// Prints the reason why there is no login for a registry, only once per command.
 fn warn(printer: Printer, registry: &str, failure: &Failure) {
-    static SAID: Mutex<SortedSet<String>> = Mutex::new(SortedSet::new());
+    static SAID: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let text = without_login(registry, failure);
     if SAID.lock().unwrap_or_else(PoisonError::into_inner).insert(text.clone()) {
         printer.warn(text);

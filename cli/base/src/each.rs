@@ -3,7 +3,6 @@
 use std::future::Future;
 
 use futures_util::{FutureExt, StreamExt, future::LocalBoxFuture, stream};
-use hoist_toolbox::Collect;
 
 use crate::{
     Context, Exit, Outcome,
@@ -70,7 +69,7 @@ pub fn inspected(
     found: Vec<serde_json::Value>,
     failures: &[Failure],
 ) -> Outcome {
-    inspected_kinds(cx, format, found.into_iter().map(|object| (kind, object)).collect_vec(), failures)
+    inspected_kinds(cx, format, found.into_iter().map(|object| (kind, object)).collect(), failures)
 }
 
 /// Prints inspected objects, then the failures.

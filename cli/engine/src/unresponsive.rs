@@ -1,11 +1,10 @@
 //! Reports programs that did not end when requested, so that a stop had to kill them, and suggests a remedy.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use hoist_cli_base::{Context, client::JsonLines, failure::Failure};
 use hoist_docker::dto::system::Event;
 use hoist_proto::signal::Signal;
-use hoist_toolbox::SortedMap;
 use jiff::Timestamp;
 
 use super::project_events::{stamp, subscribe};
@@ -63,7 +62,7 @@ async fn explain(context: &Context, lines: Result<JsonLines, Failure>) {
 
 /// Returns a sentence for each container that received SIGKILL some time after another signal.
 fn sentences(events: &[Event]) -> Vec<String> {
-    let mut asked: SortedMap<&str, (i32, Timestamp)> = SortedMap::new();
+    let mut asked: BTreeMap<&str, (i32, Timestamp)> = BTreeMap::new();
     let mut sentences = Vec::new();
     for event in events.iter().filter(|event| event.action == "kill") {
         let signal = event.actor.attributes.get("signal").and_then(|signal| signal.parse::<Signal>().ok());

@@ -1,7 +1,6 @@
 //! Commands for plugins. The daemon does not support them: there are none to list, and all other commands fail.
 
 use hoist_docker::dto::plugin::Plugin;
-use hoist_toolbox::Collect;
 use serde_json::{Value, json};
 
 use crate::{
@@ -57,7 +56,7 @@ async fn ls(cx: &Context, args: LsArgs) -> Outcome {
                 .set("Enabled", plugin.enabled)
                 .set("PluginReference", plugin.plugin_reference)
         })
-        .collect_vec();
+        .collect();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, args.no_trunc, rows)?;
     Ok(Exit::OK)
 }

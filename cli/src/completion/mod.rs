@@ -13,7 +13,6 @@ pub use script::of as script;
 use std::{ffi::OsString, path::PathBuf};
 
 use clap::Parser;
-use hoist_toolbox::Collect;
 use place::{Place, Wanted};
 
 use super::{args::Cli, args::Global, client::Client, printer::Printer};
@@ -24,7 +23,7 @@ pub const COMMAND: &str = "__complete";
 /// Prints the candidates for a script. `reach` returns the client for the chosen daemon, and the directory of the
 /// client's configuration. Errors are never printed, because the user is typing.
 pub fn answer(words: &[OsString], printer: Printer, reach: impl FnOnce(&Global) -> Option<(Client, PathBuf)>) {
-    let words: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect_vec();
+    let words: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let place = Place::of(&words);
     let mut lines = match &place.wanted {
         Wanted::Given(list) => list.clone(),

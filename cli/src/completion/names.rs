@@ -2,7 +2,6 @@
 
 use std::{path::Path, time::Duration};
 
-use hoist_toolbox::{Collect, Order};
 use serde_json::Value;
 
 use super::here;
@@ -68,7 +67,7 @@ pub fn all(kind: Kind, client: &Client, config_dir: &Path) -> Option<Names> {
         Kind::ComposeServices => return compose(),
         Kind::Contexts => {
             let store = contexts::Store::of(config_dir);
-            return Some(store.list().ok()?.into_iter().map(|meta| (meta.name, String::new())).collect_vec());
+            return Some(store.list().ok()?.into_iter().map(|meta| (meta.name, String::new())).collect());
         }
         _ => {}
     }
@@ -89,7 +88,7 @@ async fn ask(kind: Kind, client: &Client) -> Names {
             let label = |one: &Value| text(&one["Spec"]["Labels"]["com.docker.stack.namespace"]);
             let mut names = named(client, "/services", |one| (label(one), String::new())).await;
             names.retain(|(name, _)| !name.is_empty());
-            names.order();
+            names.sort();
             names.dedup();
             names
         }
@@ -112,7 +111,7 @@ async fn ask(kind: Kind, client: &Client) -> Names {
 async fn named(client: &Client, path: &str, name: impl Fn(&Value) -> (String, String)) -> Names {
     let Ok(found) = client.get(path).read::<Value>().await else { return Names::new() };
     let list = found.as_array().or_else(|| found["Volumes"].as_array());
-    list.into_iter().flatten().map(name).collect_vec()
+    list.into_iter().flatten().map(name).collect()
 }
 
 async fn containers(client: &Client, wanted: impl Fn(&str) -> bool) -> Names {
@@ -149,7 +148,7 @@ fn compose() -> Option<Names> {
     let options = hoist_compose::LoadOptions { env: env.collect(), ..hoist_compose::LoadOptions::new(here()) };
     let project = hoist_compose::load(&options).ok()?.project;
     let image = |service: &hoist_compose::model::Service| service.image.clone().unwrap_or_default();
-    Some(project.services.iter().map(|(name, service)| (name.clone(), image(service))).collect_vec())
+    Some(project.services.iter().map(|(name, service)| (name.clone(), image(service))).collect())
 }
 
 fn text(value: &Value) -> String {

@@ -1,7 +1,6 @@
 //! Determines the position in a command line, and what can be completed there.
 
 use clap::{Arg, Command, CommandFactory, ValueHint};
-use hoist_toolbox::Collect;
 
 use super::names::Kind;
 use crate::args::Cli;
@@ -96,7 +95,7 @@ impl Place {
                     .get_subcommands()
                     .filter(|sub| !sub.is_hide_set())
                     .map(|sub| (sub.get_name().to_owned(), about(sub.get_about().map(ToString::to_string))))
-                    .collect_vec(),
+                    .collect(),
             );
         }
         match positional(command, self.arguments.len()) {
@@ -117,7 +116,7 @@ impl Place {
         if !possible.is_empty() {
             let shown = possible.iter().filter(|value| !value.is_hide_set());
             let help = |value: &clap::builder::PossibleValue| about(value.get_help().map(ToString::to_string));
-            return Wanted::Given(shown.map(|value| (value.get_name().to_owned(), help(value))).collect_vec());
+            return Wanted::Given(shown.map(|value| (value.get_name().to_owned(), help(value))).collect());
         }
         let name = arg.get_value_names().and_then(|names| names.first()).map_or("", |name| name.as_str());
         match (name, arg.get_value_hint()) {
@@ -132,7 +131,7 @@ impl Place {
 
 /// Returns the argument at this position, or the last one if it accepts several values.
 fn positional(command: &Command, at: usize) -> Option<&Arg> {
-    let all: Vec<&Arg> = command.get_positionals().collect_vec();
+    let all: Vec<&Arg> = command.get_positionals().collect();
     let many = |arg: &&&Arg| arg.get_num_args().is_some_and(|range| range.max_values() > 1);
     all.get(at).copied().or_else(|| all.last().filter(many).copied())
 }
@@ -144,7 +143,7 @@ fn value_of<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
         return if word.contains('=') { None } else { by_name(command, word).filter(waits) };
     }
     // In `-it`, the first letter with a value uses the rest of the word, or the next word.
-    let letters: Vec<char> = word.chars().skip(1).collect_vec();
+    let letters: Vec<char> = word.chars().skip(1).collect();
     for (at, letter) in letters.iter().enumerate() {
         let arg = command.get_arguments().find(|arg| {
             arg.get_short() == Some(*letter) || arg.get_all_short_aliases().is_some_and(|all| all.contains(letter))
@@ -167,7 +166,7 @@ fn flags(command: &Command) -> Vec<(String, String)> {
     let shown = command.get_arguments().filter(|arg| !arg.is_hide_set());
     shown
         .filter_map(|arg| Some((format!("--{}", arg.get_long()?), about(arg.get_help().map(ToString::to_string)))))
-        .collect_vec()
+        .collect()
 }
 
 /// Returns the first line of a description.

@@ -1,8 +1,6 @@
 //! Checks what the schema cannot express: references must exist, and keys must not contradict each other.
 
-use std::net::IpAddr;
-
-use hoist_toolbox::{Collect, SortedSet};
+use std::{collections::BTreeSet, net::IpAddr};
 
 use super::node::{Entries, Mark, Node};
 use super::report::Report;
@@ -52,15 +50,15 @@ pub(super) fn check(tree: &Node, report: &mut Report) {
 }
 
 /// Returns the services that a command on these needs; `None` means all of them.
-pub(super) fn needed(tree: &Node, names: &[String]) -> Option<SortedSet<String>> {
+pub(super) fn needed(tree: &Node, names: &[String]) -> Option<BTreeSet<String>> {
     if names.is_empty() {
         return None;
     }
     let first = |text: &str| text.split(':').next().unwrap_or(text).to_owned();
     let texts = |node: Option<&Node>| -> Vec<String> {
-        node.and_then(Node::as_seq).unwrap_or_default().iter().filter_map(Node::text).collect_vec()
+        node.and_then(Node::as_seq).unwrap_or_default().iter().filter_map(Node::text).collect()
     };
-    let mut needed = SortedSet::new();
+    let mut needed = BTreeSet::new();
     let mut queue = names.to_vec();
     while let Some(name) = queue.pop() {
         let Some(service) = tree.at(["services", &name]) else { continue };
@@ -456,7 +454,7 @@ fn sources(kind: &str, name: &str, resource: &Node, keys: &[&str], report: &mut 
     // The loader itself adds the value of the variable as content.
     let from_variable = resource.get("environment").is_some();
     let given: Vec<&&str> =
-        keys.iter().filter(|key| resource.get(key).is_some() && !(from_variable && **key == "content")).collect_vec();
+        keys.iter().filter(|key| resource.get(key).is_some() && !(from_variable && **key == "content")).collect();
     match given[..] {
         [_] => {}
         [] => {

@@ -3,7 +3,6 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Collect;
 use indexmap::IndexMap;
 
 use super::dotenv;
@@ -40,7 +39,7 @@ fn find(start: &Path, files: &dyn Files) -> Vec<PathBuf> {
     for directory in start.ancestors() {
         let first = |names: &[&str]| names.iter().map(|name| directory.join(name)).find(|path| files.is_file(path));
         if let Some(found) = first(&NAMES) {
-            return std::iter::once(found).chain(first(&OVERRIDES)).collect_vec();
+            return std::iter::once(found).chain(first(&OVERRIDES)).collect();
         }
     }
     Vec::new()
@@ -66,7 +65,7 @@ pub(super) fn discover(options: &LoadOptions, files: &dyn Files, report: &mut Re
             ConfigFile::Path(path) => ConfigFile::Path(absolute(path)),
             text => text.clone(),
         })
-        .collect_vec();
+        .collect();
     if found.is_empty()
         && let Some(named) = environment.get("COMPOSE_FILE").filter(|named| !named.is_empty())
     {
@@ -75,10 +74,10 @@ pub(super) fn discover(options: &LoadOptions, files: &dyn Files, report: &mut Re
             .split(separator)
             .filter(|p| !p.is_empty())
             .map(|p| ConfigFile::Path(absolute(Path::new(p))))
-            .collect_vec();
+            .collect();
     }
     if found.is_empty() {
-        found = find(&first, files).into_iter().map(ConfigFile::Path).collect_vec();
+        found = find(&first, files).into_iter().map(ConfigFile::Path).collect();
     }
     if found.is_empty() {
         report.plain_error(format!(
@@ -99,7 +98,7 @@ pub(super) fn discover(options: &LoadOptions, files: &dyn Files, report: &mut Re
     let mut profiles = options.profiles.clone();
     if profiles.is_empty() {
         let named = environment.get("COMPOSE_PROFILES").map_or("", |p| p.as_str());
-        profiles = named.split(',').map(str::trim).filter(|p| !p.is_empty()).map(str::to_owned).collect_vec();
+        profiles = named.split(',').map(str::trim).filter(|p| !p.is_empty()).map(str::to_owned).collect();
     }
     Ok(Found { files: found, working_dir, environment, profiles })
 }
@@ -131,7 +130,7 @@ fn surroundings(
     if named.is_empty()
         && let Some(list) = options.env.get("COMPOSE_ENV_FILES")
     {
-        named = list.split(',').filter(|p| !p.is_empty()).map(PathBuf::from).collect_vec();
+        named = list.split(',').filter(|p| !p.is_empty()).map(PathBuf::from).collect();
     }
     if !named.is_empty() {
         for path in named {

@@ -3,8 +3,6 @@
 
 use std::sync::LazyLock;
 
-use hoist_toolbox::Collect;
-
 use super::node::{Node, Value};
 use super::pattern::{Path, Table};
 use super::report::Report;
@@ -313,7 +311,7 @@ fn subnet(text: &str, _: &Value) -> Result<Value, String> {
 }
 
 fn mac(text: &str, _: &Value) -> Result<Value, String> {
-    let parts: Vec<&str> = text.split([':', '-']).collect_vec();
+    let parts: Vec<&str> = text.split([':', '-']).collect();
     if parts.len() == 6 && parts.iter().all(|p| p.len() == 2 && p.bytes().all(|b| b.is_ascii_hexdigit())) {
         Ok(Value::String(text.to_owned()))
     } else {

@@ -1,7 +1,8 @@
 //! Replaces the variables in a file's values before anything else is done with them (12-interpolation.md). Keys do not
 //! change.
 
-use hoist_toolbox::SortedMap;
+use std::collections::BTreeMap;
+
 use indexmap::IndexMap;
 
 use super::node::{Node, Value};
@@ -10,7 +11,7 @@ use super::report::Report;
 use super::template::{self, Variable, Variables};
 
 /// The variables that files mention, by name, each as in its first occurrence.
-pub(super) type Mentioned = SortedMap<String, Variable>;
+pub(super) type Mentioned = BTreeMap<String, Variable>;
 
 /// The maximum total size in bytes of all texts with variables, after expansion, in all files.
 const MAX_EXPANDED: usize = 64 << 20;

@@ -3,8 +3,6 @@
 
 use std::sync::LazyLock;
 
-use hoist_toolbox::Collect;
-
 use super::node::{Directive, Entries, Node, Value};
 use super::pattern::{Path, Table};
 use super::report::Report;
@@ -129,7 +127,7 @@ fn merge_at(base: Node, over: Node, path: &mut Path, report: &mut Report) -> Nod
         (Value::Seq(base), Value::Seq(over)) => {
             let merged = match rule {
                 Some(Rule::Unique(identity)) => unique(base.into_iter().chain(over), identity),
-                _ => base.into_iter().chain(over).filter(|item| item.directive != Directive::Reset).collect_vec(),
+                _ => base.into_iter().chain(over).filter(|item| item.directive != Directive::Reset).collect(),
             };
             Node { key, ..Node::new(Value::Seq(merged), mark) }
         }
@@ -200,7 +198,7 @@ fn unique(items: impl Iterator<Item = Node>, identity: fn(&Node) -> String) -> V
             unique.insert(identity, item);
         }
     }
-    unique.into_values().collect_vec()
+    unique.into_values().collect()
 }
 
 fn field(node: &Node, name: &str) -> Option<String> {

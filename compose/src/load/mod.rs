@@ -31,10 +31,7 @@ mod yaml;
 
 use std::path::PathBuf;
 
-use hoist_toolbox::{
-    Collect,
-    json::{self, Document},
-};
+use hoist_toolbox::json::{self, Document};
 use serde_json::Value as Json;
 
 use crate::diagnostic::{Diagnostic, LoadError};
@@ -84,7 +81,7 @@ pub fn load(options: &LoadOptions) -> Result<Loaded, LoadError> {
 pub fn load_with(options: &LoadOptions, files: &dyn Files) -> Result<Loaded, LoadError> {
     let mut report = Report::new(options.current_directory.clone());
     let mut merged = merged(options, files, &mut report)?;
-    let variables = std::mem::take(&mut merged.mentioned).into_values().collect_vec();
+    let variables = std::mem::take(&mut merged.mentioned).into_values().collect();
     let project = finish(options, files, merged, &mut report)?;
     Ok(Loaded { project, warnings: report.take_warnings(), files: report.files().to_vec(), variables })
 }
@@ -107,7 +104,7 @@ pub fn load_model(options: &LoadOptions) -> Result<LoadedModel, LoadError> {
         map.shift_remove("version");
         map.shift_insert(0, "name".to_owned(), Json::String(merged.name));
     }
-    Ok(LoadedModel { model, warnings: report.take_warnings(), variables: merged.mentioned.into_values().collect_vec() })
+    Ok(LoadedModel { model, warnings: report.take_warnings(), variables: merged.mentioned.into_values().collect() })
 }
 
 /// Loads one file's text without reading anything from disk.
@@ -155,7 +152,7 @@ fn merged(options: &LoadOptions, files: &dyn Files, report: &mut Report) -> Resu
         tree,
         name,
         working_dir: found.working_dir,
-        compose_files: found.files.iter().filter_map(ConfigFile::path).map(|path| path.to_owned()).collect_vec(),
+        compose_files: found.files.iter().filter_map(ConfigFile::path).map(|path| path.to_owned()).collect(),
         environment: found.environment,
         profiles: found.profiles,
         mentioned,
@@ -212,7 +209,7 @@ fn finish(
     let project = project.with_profiles(&merged.profiles);
     let is_there =
         |name: &&String| project.services.contains_key(*name) || project.disabled_services.contains_key(*name);
-    let targets: Vec<String> = options.services.iter().filter(is_there).cloned().collect_vec();
+    let targets: Vec<String> = options.services.iter().filter(is_there).cloned().collect();
     let project = project.with_targets_enabled(&targets).map_err(|error| {
         report.plain_error(error.to_string());
         report.fail()

@@ -1,6 +1,5 @@
 //! The tree between YAML and the model, in which every value has a place.
 
-use hoist_toolbox::Collect;
 use indexmap::IndexMap;
 
 /// A place, with the file as an index into the loader's table.
@@ -197,7 +196,7 @@ impl Node {
             },
             Value::Float(f) => (*f).into(),
             Value::String(text) => Json::String(text.clone()),
-            Value::Seq(items) => Json::Array(items.iter().map(Node::to_json).collect_vec()),
+            Value::Seq(items) => Json::Array(items.iter().map(Node::to_json).collect()),
             Value::Map(map) => Json::Object(map.iter().map(|(k, v)| (k.clone(), v.to_json())).collect()),
         }
     }

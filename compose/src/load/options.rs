@@ -1,6 +1,7 @@
-use std::path::{Path, PathBuf};
-
-use hoist_toolbox::SortedMap;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 /// One file to load.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +58,7 @@ pub struct LoadOptions {
     /// How to treat services that cannot be started.
     pub faults: Faults,
     /// The process's environment. It overrides all files.
-    pub env: SortedMap<String, String>,
+    pub env: BTreeMap<String, String>,
     /// Files with variables (`--env-file`). If empty, those in `COMPOSE_ENV_FILES`, or otherwise `.env` in the
     /// project's directory, if it exists.
     pub env_files: Vec<PathBuf>,
@@ -84,7 +85,7 @@ impl LoadOptions {
             profiles: Vec::new(),
             services: Vec::new(),
             faults: Faults::Refuse,
-            env: SortedMap::new(),
+            env: BTreeMap::new(),
             env_files: Vec::new(),
             interpolate: true,
             resolve_paths: true,

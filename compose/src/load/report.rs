@@ -1,8 +1,9 @@
 //! Collects errors and warnings, so that all of them are reported at once.
 
-use std::path::{Path as FsPath, PathBuf};
-
-use hoist_toolbox::{Collect, Order, SortedSet};
+use std::{
+    collections::BTreeSet,
+    path::{Path as FsPath, PathBuf},
+};
 
 use super::node::Mark;
 use super::options::Faults;
@@ -101,8 +102,8 @@ impl Report {
     }
 
     /// Ignores errors in services that will not be started, and returns those services.
-    pub fn pass_over(&mut self, faults: Faults, is_needed: impl Fn(&str) -> bool) -> SortedSet<String> {
-        let mut passed = SortedSet::new();
+    pub fn pass_over(&mut self, faults: Faults, is_needed: impl Fn(&str) -> bool) -> BTreeSet<String> {
+        let mut passed = BTreeSet::new();
         for found in std::mem::take(&mut self.errors) {
             match &found.service {
                 Some(service) if faults == Faults::PassOver || !is_needed(service) => {
@@ -133,8 +134,8 @@ impl Report {
     /// Returns the error that ends the load, with its parts in the order of files and lines.
     pub fn fail(&mut self) -> LoadError {
         let mut errors = std::mem::take(&mut self.errors);
-        errors.order_by_key(|found| found.mark.map(|m| (m.file, m.line, m.column)));
-        let errors = errors.into_iter().map(|found| found.diagnostic).collect_vec();
+        errors.sort_by_key(|found| found.mark.map(|m| (m.file, m.line, m.column)));
+        let errors = errors.into_iter().map(|found| found.diagnostic).collect();
         LoadError { errors, warnings: self.take_warnings() }
     }
 

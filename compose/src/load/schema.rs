@@ -9,7 +9,6 @@ use std::collections::HashMap;
 use std::sync::OnceLock;
 
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Order};
 use regex::Regex;
 use serde_json::Value as Json;
 
@@ -110,10 +109,10 @@ fn resolve(mut schema: &'static Json) -> &'static Json {
 fn types(schema: &'static Json) -> Vec<&'static str> {
     match schema.get("type") {
         Some(Json::String(one)) => vec![one],
-        Some(Json::Array(many)) => many.iter().filter_map(Json::as_str).collect_vec(),
+        Some(Json::Array(many)) => many.iter().filter_map(Json::as_str).collect(),
         _ => match schema.get("oneOf").and_then(Json::as_array) {
             Some(forms) => {
-                let mut all = forms.iter().flat_map(|form| types(resolve(form))).collect_vec();
+                let mut all: Vec<_> = forms.iter().flat_map(|form| types(resolve(form))).collect();
                 all.dedup();
                 all
             }
@@ -188,7 +187,7 @@ impl Validator<'_> {
             return;
         }
         let mut types = types(schema);
-        types.order_by_key(|name| *name == "null");
+        types.sort_by_key(|name| *name == "null");
         let names: Vec<&str> = types
             .into_iter()
             .map(|name| match name {
@@ -201,7 +200,7 @@ impl Validator<'_> {
                 "null" => "nothing",
                 other => other,
             })
-            .collect_vec();
+            .collect();
         let expected = match names.split_last() {
             Some((last, [])) => (*last).to_owned(),
             Some((last, before)) => format!("{} or {last}", before.join(", ")),
@@ -219,7 +218,7 @@ impl Validator<'_> {
     /// Checks enumerations. Ranges and patterns are checked by the table of scalars, which gives clearer messages.
     fn check_scalar(&mut self, schema: &'static Json, node: &Node) {
         if let (Some(values), Some(text)) = (schema.get("enum").and_then(Json::as_array), node.text()) {
-            let values: Vec<&str> = values.iter().filter_map(Json::as_str).collect_vec();
+            let values: Vec<&str> = values.iter().filter_map(Json::as_str).collect();
             if !values.contains(&text.as_str()) {
                 let hint = suggestion(&text, values.iter().copied());
                 self.error(node, format_args!("expected one of {}, found \"{text}\"{hint}", values.join(", ")));

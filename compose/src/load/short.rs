@@ -2,8 +2,6 @@
 
 use std::net::Ipv6Addr;
 
-use hoist_toolbox::Collect;
-
 use super::node::{Entries, Node, Value};
 
 /// A port from the short syntax.
@@ -63,8 +61,8 @@ pub(super) fn ports(text: &str) -> Result<Vec<ShortPort>, String> {
     match host {
         Some((low, high)) if low != high && count == 0 => Ok(vec![port(first, Some(format!("{low}-{high}")))]),
         Some((low, high)) if high - low != count => Err(bad("the two ranges differ in length")),
-        Some((low, _)) => Ok((0..=count).map(|i| port(first + i, Some((low + i).to_string()))).collect_vec()),
-        None => Ok((0..=count).map(|i| port(first + i, None)).collect_vec()),
+        Some((low, _)) => Ok((0..=count).map(|i| port(first + i, Some((low + i).to_string()))).collect()),
+        None => Ok((0..=count).map(|i| port(first + i, None)).collect()),
     }
 }
 
@@ -78,7 +76,7 @@ pub(super) fn range(text: &str) -> Option<(u16, u16)> {
 
 /// Parses `PATH[:PATH[:PERMISSIONS]]`, or a CDI name.
 pub(super) fn device(text: &str) -> Result<(&str, &str, &str), String> {
-    let parts: Vec<&str> = text.split(':').collect_vec();
+    let parts: Vec<&str> = text.split(':').collect();
     let (source, target, permissions) = match parts[..] {
         [source] => (source, source, "rwm"),
         // With two parts, the second one is the permissions if it cannot be a path.
@@ -116,7 +114,7 @@ pub(super) struct ShortMount {
 /// Parses `[SOURCE:]TARGET[:OPTIONS]`.
 pub(super) fn mount(text: &str) -> Result<ShortMount, String> {
     let bad = |why: &str| format!("\"{text}\" is not [SOURCE:]TARGET[:OPTIONS]: {why}");
-    let parts: Vec<&str> = text.split(':').collect_vec();
+    let parts: Vec<&str> = text.split(':').collect();
     if parts.iter().any(|part| part.is_empty()) {
         return Err(bad("it has an empty part"));
     }

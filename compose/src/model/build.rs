@@ -1,11 +1,10 @@
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::container::{ExtraHosts, Ulimit};
 use super::{ByteSize, Extensions, FileMount, Map, is_default};
 
 /// How to build an image (build.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Build {
     /// A directory, or a Git URL; the project's directory if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]

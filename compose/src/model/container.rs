@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use hoist_toolbox::DeserializeFields;
 use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
@@ -10,7 +9,7 @@ use serde_json::Value;
 use super::{ByteSize, Duration, Extensions, Map, is_default};
 
 /// Block IO limits (05-services.md, "blkio_config").
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct BlkioConfig {
     /// Relative weight, 10 to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -33,7 +32,7 @@ pub struct BlkioConfig {
 }
 
 /// The weight of one device.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct WeightDevice {
     /// The device's path on the host.
     #[serde(default)]
@@ -44,7 +43,7 @@ pub struct WeightDevice {
 }
 
 /// The rate limit of one device.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ThrottleDevice {
     /// The device's path on the host.
     #[serde(default)]
@@ -55,7 +54,7 @@ pub struct ThrottleDevice {
 }
 
 /// Credential spec of a managed service account; one of the three is set.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct CredentialSpec {
     /// The name of a config.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -84,7 +83,7 @@ pub enum DependencyCondition {
 }
 
 /// One entry of `depends_on`.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Dependency {
     /// The condition to wait for.
     #[serde(default)]
@@ -104,7 +103,7 @@ fn yes() -> bool {
 }
 
 /// A device given to the container: a path, or a CDI name as `source`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeviceMapping {
     /// Path on the host, or a CDI name (`vendor.com/class=name`).
     pub source: String,
@@ -167,7 +166,7 @@ impl<'de> Deserialize<'de> for EnvFile {
 }
 
 /// The check of a container's health; unset fields are taken from the image.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Healthcheck {
     /// `NONE`, `CMD` and arguments, or `CMD-SHELL` and a command line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -195,7 +194,7 @@ pub struct Healthcheck {
 }
 
 /// A command run in a running container (`post_start`, `pre_stop`, `exec` of a watch rule).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Hook {
     /// The command and its arguments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -217,7 +216,7 @@ pub struct Hook {
 }
 
 /// A container that runs to completion before the service starts (`pre_start`).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct PreStart {
     /// The command; the image's if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -243,7 +242,7 @@ pub struct PreStart {
 }
 
 /// Log driver and its options.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Logging {
     /// The driver; the engine's default if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -256,7 +255,7 @@ pub struct Logging {
 }
 
 /// An external program that manages a service.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Provider {
     /// The program's name.
     #[serde(rename = "type")]
@@ -269,7 +268,7 @@ pub struct Provider {
 }
 
 /// The names of the variables that describe a model to a service.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServiceModel {
     /// The variable that holds the endpoint's URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]

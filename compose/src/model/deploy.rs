@@ -1,10 +1,9 @@
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{ByteSize, Duration, Extensions, Map, is_default};
 
 /// Replicas, resources, placement and updates (deploy.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Deploy {
     /// `replicated` (the default), `global`, `replicated-job` or `global-job`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -38,7 +37,7 @@ pub struct Deploy {
 }
 
 /// How an update or a rollback proceeds.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct UpdateConfig {
     /// How many tasks at a time; 0 means all at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -63,7 +62,7 @@ pub struct UpdateConfig {
 }
 
 /// Limits and reservations.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Resources {
     /// The most that a task may use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -76,7 +75,7 @@ pub struct Resources {
 }
 
 /// The most that a task may use.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Limits {
     /// Number of CPUs, fractional.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -92,7 +91,7 @@ pub struct Limits {
 }
 
 /// The resources that a node must have free for a task.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Reservations {
     /// Number of CPUs, fractional.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -111,7 +110,7 @@ pub struct Reservations {
 }
 
 /// A request for devices by capability; all capabilities must be met.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeviceRequest {
     /// `gpu`, `tpu`, or a driver's own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -132,7 +131,7 @@ pub struct DeviceRequest {
 }
 
 /// A number of a user-defined resource.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct GenericResource {
     /// The resource and how many.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -142,7 +141,7 @@ pub struct GenericResource {
 }
 
 /// A countable resource.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DiscreteResource {
     /// The name of the resource: `SSD`, `FPGA`.
     #[serde(default)]
@@ -155,7 +154,7 @@ pub struct DiscreteResource {
 }
 
 /// When tasks are restarted.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct RestartPolicy {
     /// `none`, `on-failure` or `any` (the default).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -174,7 +173,7 @@ pub struct RestartPolicy {
 }
 
 /// The nodes that may run tasks.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Placement {
     /// Conditions: `node.labels.disk == ssd`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -190,7 +189,7 @@ pub struct Placement {
 }
 
 /// A preference for spreading tasks evenly over the values of a node's attribute.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct PlacementPreference {
     /// The attribute: `node.labels.zone`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

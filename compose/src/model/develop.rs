@@ -1,11 +1,10 @@
-use hoist_toolbox::DeserializeFields;
 use serde::{Deserialize, Serialize};
 
 use super::container::Hook;
 use super::{Extensions, is_default};
 
 /// Rules for `watch` (develop.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Develop {
     /// The rules: which files to watch, and what to do when they change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -36,7 +35,7 @@ pub enum WatchAction {
 }
 
 /// A rule: what to watch, and what to do on changes.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Watch {
     /// The file or directory that is watched.
     pub path: String,

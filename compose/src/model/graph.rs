@@ -1,6 +1,6 @@
 //! The order in which services start, according to their dependencies.
 
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Project;
 use crate::diagnostic::circle;
@@ -32,8 +32,8 @@ impl Project {
     /// enabled are ignored.
     pub fn dependency_order(&self) -> Result<DependencyOrder, CycleError> {
         let enabled = |name: &&String| self.services.contains_key(*name);
-        let mut waits_for: SortedMap<&str, usize> = SortedMap::new();
-        let mut wanted_by: SortedMap<&str, Vec<&str>> = SortedMap::new();
+        let mut waits_for: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut wanted_by: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (name, service) in &self.services {
             let mut count = 0;
             for dependency in service.depends_on.keys().filter(enabled) {
@@ -43,10 +43,9 @@ impl Project {
             waits_for.insert(name, count);
         }
         let mut layers = Vec::new();
-        let mut ready: Vec<&str> =
-            waits_for.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect_vec();
+        let mut ready: Vec<&str> = waits_for.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();
         while !ready.is_empty() {
-            let mut next = SortedSet::new();
+            let mut next = BTreeSet::new();
             for name in &ready {
                 waits_for.remove(name);
                 for dependent in wanted_by.get(name).into_iter().flatten() {
@@ -58,8 +57,8 @@ impl Project {
                     }
                 }
             }
-            layers.push(ready.into_iter().map(str::to_owned).collect_vec());
-            ready = next.into_iter().collect_vec();
+            layers.push(ready.into_iter().map(str::to_owned).collect());
+            ready = next.into_iter().collect();
         }
         if let Some(start) = waits_for.keys().next() {
             return Err(self.circle_from(start, &waits_for));
@@ -68,19 +67,19 @@ impl Project {
     }
 
     /// Returns a cycle among services that all wait for another one of them.
-    fn circle_from<'a>(&'a self, start: &'a str, waiting: &SortedMap<&str, usize>) -> CycleError {
+    fn circle_from<'a>(&'a self, start: &'a str, waiting: &BTreeMap<&str, usize>) -> CycleError {
         let mut path: Vec<&str> = Vec::new();
         let mut next = Some(start);
         while let Some(name) = next {
             if let Some(start) = path.iter().position(|on_path| *on_path == name) {
-                let circle = path[start..].iter().chain([&name]).map(|s| (*s).to_owned()).collect_vec();
+                let circle = path[start..].iter().chain([&name]).map(|s| (*s).to_owned()).collect();
                 return CycleError { path: circle };
             }
             path.push(name);
             let dependencies = self.services.get(name).into_iter().flat_map(|service| service.depends_on.keys());
             next = dependencies.map(String::as_str).find(|dependency| waiting.contains_key(dependency));
         }
-        CycleError { path: path.into_iter().map(str::to_owned).collect_vec() }
+        CycleError { path: path.into_iter().map(str::to_owned).collect() }
     }
 
     /// Returns the services that depend on this one, by name.

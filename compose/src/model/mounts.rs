@@ -1,10 +1,9 @@
-use hoist_toolbox::DeserializeFields;
 use serde::{Deserialize, Serialize};
 
 use super::{ByteSize, Extensions, FileMode, Map, is_default};
 
 /// A secret or a config mounted as a file.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct FileMount {
     /// The key in the project's `secrets` or `configs`.
     #[serde(default)]
@@ -65,7 +64,7 @@ pub enum MountKind {
 }
 
 /// One mount of a service, in the long syntax.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Mount {
     #[serde(rename = "type")]
     pub kind: MountKind,
@@ -105,7 +104,7 @@ impl Mount {
 }
 
 /// Options of a bind mount.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BindOptions {
     /// SELinux relabelling: `z` (shared) or `Z` (private).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -144,7 +143,7 @@ impl Default for BindOptions {
 }
 
 /// Options of a volume mount.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct VolumeOptions {
     /// Labels of the volume when the mount creates it.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
@@ -160,7 +159,7 @@ pub struct VolumeOptions {
 }
 
 /// Options of a tmpfs mount.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct TmpfsOptions {
     /// The largest size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -173,7 +172,7 @@ pub struct TmpfsOptions {
 }
 
 /// Options of an image mount.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ImageOptions {
     /// A path in the image to mount instead of its root.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,10 +1,9 @@
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Extensions, Map, is_default};
 
 /// A network of the project (06-networks.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Network {
     /// The network's real name: `<project>_<key>` unless given.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -40,7 +39,7 @@ pub struct Network {
 }
 
 /// Address management of a network.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Ipam {
     /// The driver; `default` if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,7 +55,7 @@ pub struct Ipam {
 }
 
 /// One address range of a network.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct IpamPool {
     /// The subnet, `address/length`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,7 +74,7 @@ pub struct IpamPool {
 }
 
 /// A service's connection to a network.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServiceNetwork {
     /// Additional names on this network.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -108,7 +107,7 @@ pub struct ServiceNetwork {
 }
 
 /// A published port, in the long syntax.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Port {
     /// A descriptive name.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,7 +1,6 @@
 //! Prints YAML as Compose does: two spaces, sequences indented below their key, double quotes where a plain scalar
 //! would be read as something else.
 
-use hoist_toolbox::Collect;
 use serde_json::Value;
 
 use crate::load::scalar;
@@ -183,7 +182,7 @@ fn is_base_60(text: &str) -> bool {
 /// Whether the text is a date such as `2001-01-01`, with or without a time.
 fn is_date(text: &str) -> bool {
     let day = text.split(['T', 't', ' ']).next().unwrap_or(text);
-    let parts: Vec<&str> = day.split('-').collect_vec();
+    let parts: Vec<&str> = day.split('-').collect();
     parts.len() == 3
         && parts[0].len() == 4
         && parts.iter().all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit()))

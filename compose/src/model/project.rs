@@ -1,6 +1,6 @@
 use std::path::PathBuf;
 
-use hoist_toolbox::{DeserializeFields, json};
+use hoist_toolbox::json;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -12,7 +12,7 @@ use super::{Config, Extensions, Map, Model, Network, Secret, Service, Volume};
 ///
 /// Serde reads and writes all of it: what `config` prints, and also the fields that only matter for a deployment.
 /// [`Project::to_yaml`] and [`Project::to_json`] return only the canonical form, without the values of secrets.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Project {
     /// The project's name; resources are named after it.
     pub name: String,

@@ -1,12 +1,11 @@
 //! Volumes, secrets, configs and models of a project.
 
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Extensions, Map, is_default};
 
 /// A volume of the project (07-volumes.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Volume {
     /// The volume's real name: `<project>_<key>` unless given.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -27,7 +26,7 @@ pub struct Volume {
 }
 
 /// A secret of the project (09-secrets.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Secret {
     /// The real name: `<project>_<key>` unless given.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -60,7 +59,7 @@ pub struct Secret {
 }
 
 /// A config of the project (08-configs.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Config {
     /// The real name: `<project>_<key>` unless given.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -87,7 +86,7 @@ pub struct Config {
 }
 
 /// An AI model of the project (models.md).
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Model {
     /// The real name: the key unless given.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -1,6 +1,6 @@
 //! Profiles, and the selection of some of a project's services.
 
-use hoist_toolbox::{Collect, Order, SortedSet};
+use std::collections::BTreeSet;
 
 use super::{MountKind, Project, Service};
 
@@ -68,7 +68,7 @@ impl Project {
         if active.len() == self.active_profiles.len() {
             return Ok(self);
         }
-        active.order();
+        active.sort();
         active.dedup();
         Ok(self.with_profiles(&active))
     }
@@ -76,30 +76,30 @@ impl Project {
     /// Drops networks, volumes, secrets, configs and models that no enabled service uses.
     pub fn without_unused_resources(mut self) -> Project {
         let services = || self.services.values();
-        let networks: SortedSet<&String> = services().flat_map(|service| service.networks.keys()).collect();
-        let volumes: SortedSet<&String> = services()
+        let networks: BTreeSet<&String> = services().flat_map(|service| service.networks.keys()).collect();
+        let volumes: BTreeSet<&String> = services()
             .flat_map(|service| &service.volumes)
             .filter(|mount| mount.kind == MountKind::Volume)
             .filter_map(|mount| mount.source.as_ref())
             .collect();
         let building = || services().filter_map(|service| service.build.as_ref());
-        let secrets: SortedSet<&String> = services()
+        let secrets: BTreeSet<&String> = services()
             .flat_map(|service| &service.secrets)
             .chain(building().flat_map(|build| &build.secrets))
             .map(|file| &file.source)
             .collect();
-        let configs: SortedSet<&String> =
+        let configs: BTreeSet<&String> =
             services().flat_map(|service| &service.configs).map(|file| &file.source).collect();
-        let models: SortedSet<&String> = services().flat_map(|service| service.models.keys()).collect();
-        let unused = |names: Vec<&String>, used: &SortedSet<&String>| -> Vec<String> {
-            names.into_iter().filter(|name| !used.contains(name)).cloned().collect_vec()
+        let models: BTreeSet<&String> = services().flat_map(|service| service.models.keys()).collect();
+        let unused = |names: Vec<&String>, used: &BTreeSet<&String>| -> Vec<String> {
+            names.into_iter().filter(|name| !used.contains(name)).cloned().collect()
         };
         let gone = [
-            unused(self.networks.keys().collect_vec(), &networks),
-            unused(self.volumes.keys().collect_vec(), &volumes),
-            unused(self.secrets.keys().collect_vec(), &secrets),
-            unused(self.configs.keys().collect_vec(), &configs),
-            unused(self.models.keys().collect_vec(), &models),
+            unused(self.networks.keys().collect(), &networks),
+            unused(self.volumes.keys().collect(), &volumes),
+            unused(self.secrets.keys().collect(), &secrets),
+            unused(self.configs.keys().collect(), &configs),
+            unused(self.models.keys().collect(), &models),
         ];
         let [networks, volumes, secrets, configs, models] = &gone;
         self.networks.retain(|name, _| !networks.contains(name));
@@ -136,7 +136,7 @@ impl Project {
             return Ok(self);
         }
         let mut project = self.with_targets_enabled(names)?;
-        let mut keep = SortedSet::new();
+        let mut keep = BTreeSet::new();
         let mut queue: Vec<String> = names.to_vec();
         while let Some(name) = queue.pop() {
             if let Some(service) = project.services.get(&name)

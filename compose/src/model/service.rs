@@ -1,5 +1,4 @@
-use hoist_toolbox::{Collect, DeserializeFields, Order};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::container::{
     BlkioConfig, CredentialSpec, Dependency, DeviceMapping, EnvFile, ExtraHosts, Healthcheck, Hook, Logging, PreStart,
@@ -14,7 +13,7 @@ use super::{
 ///
 /// `None` and empty values mean that the file does not set them, so that the default of the image or the engine
 /// applies. Numbers are in the units of the specification.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Service {
     /// The key under `services`; not printed, as it is that key.
     #[serde(skip)]
@@ -380,8 +379,8 @@ impl Service {
             .networks
             .iter()
             .map(|(name, network)| (network.as_ref().and_then(|n| n.priority).unwrap_or(0.0), name.as_str()))
-            .collect_vec();
-        names.order_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(b.1)));
-        names.into_iter().map(|(_, name)| name).collect_vec()
+            .collect();
+        names.sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(b.1)));
+        names.into_iter().map(|(_, name)| name).collect()
     }
 }

@@ -4,7 +4,6 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use hoist_proto::spec::{Caller, JobState, Lifecycle, NodeState, Service, Task, TaskState};
-use hoist_toolbox::{Collect, Order};
 
 use super::{
     containers::{self, One, times},
@@ -61,11 +60,11 @@ pub async fn all(app: &App, session: &Session) -> Vec<Problem> {
     let failing: HashMap<String, Problem> = services.iter().filter_map(replaced).collect();
     let containers = containers::all(app).await;
     let is_alone = |one: &&One| !one.is_past && !one.is_job && !failing.contains_key(&one.service);
-    let mut problems: Vec<Problem> = containers.iter().filter(is_alone).filter_map(of_container).collect_vec();
+    let mut problems: Vec<Problem> = containers.iter().filter(is_alone).filter_map(of_container).collect();
     problems.extend(failing.into_values());
     problems.extend(of_cluster(app, &services));
     problems.extend(of_machine(app).await);
-    problems.order_by(|a, b| (a.tone, &a.name).cmp(&(b.tone, &b.name)));
+    problems.sort_by(|a, b| (a.tone, &a.name).cmp(&(b.tone, &b.name)));
     let with_log = problems.iter_mut().filter(|problem| !problem.container.is_empty()).take(WITH_LINES);
     join_all(with_log.map(|problem| add_lines(app, session, problem))).await;
     problems
@@ -79,7 +78,7 @@ fn of_replaced(app: &App, service: &Service, tasks: &[Arc<Task>]) -> Option<Prob
             && task.desired > TaskState::Running
             && now.duration_since(task.status.at) < LATELY
     };
-    let failed = tasks.iter().filter(lately).collect_vec();
+    let failed: Vec<_> = tasks.iter().filter(lately).collect();
     let first = failed.iter().map(|task| task.status.at).min()?;
     let last = failed.iter().max_by_key(|task| task.status.at)?;
     // Once is an incident that is over. A failed update says all itself.
@@ -116,7 +115,7 @@ fn of_container(one: &One) -> Option<Problem> {
     Some(Problem {
         tone: Tone::Bad,
         // Stopping helps only where something starts again and again.
-        buttons: one.buttons().into_iter().filter(|button| one.restarts || button.text != "Stop").collect_vec(),
+        buttons: one.buttons().into_iter().filter(|button| one.restarts || button.text != "Stop").collect(),
         name: one.name.clone(),
         log: one.path.clone(),
         path: one.path.clone(),
@@ -134,7 +133,7 @@ async fn add_lines(app: &App, session: &Session, problem: &mut Problem) {
     let read = log_lines::read(app, session, &problem.container, &what);
     if let Ok(Ok(lines)) = tokio::time::timeout(PATIENCE, read).await {
         let text = |line: &log_lines::Line| line.pieces.iter().map(|piece| piece.text.as_str()).collect();
-        problem.lines = lines.iter().map(text).collect_vec();
+        problem.lines = lines.iter().map(text).collect();
     }
 }
 

@@ -1,7 +1,7 @@
 //! All containers: this machine's own, and those of the cluster's tasks on other nodes.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
 };
 
@@ -13,7 +13,6 @@ use hoist_proto::{
     label,
     spec::{Health, Protocol, Task, TaskState},
 };
-use hoist_toolbox::{Collect, Order, SortedMap};
 
 use crate::{
     app::App,
@@ -143,7 +142,7 @@ pub async fn all(app: &App) -> Vec<One> {
             is_past: !one.is_up && !one.is_job && replaced.contains(one.task.as_str()),
             ..one.clone()
         })
-        .collect_vec();
+        .collect();
     let known: HashSet<&str> = containers.iter().map(|one| one.id.as_str()).collect();
     if !tasks.is_empty() {
         let names = node_names(app);
@@ -162,7 +161,7 @@ pub async fn all(app: &App) -> Vec<One> {
             ..elsewhere(task, &names, now)
         }));
     }
-    all.order_by(|a, b| a.name.cmp(&b.name));
+    all.sort_by(|a, b| a.name.cmp(&b.name));
     all
 }
 
@@ -189,7 +188,7 @@ fn own_node(app: &App) -> Option<(NodeId, String)> {
 }
 
 /// Returns the names of the cluster's nodes; none while this machine is alone.
-pub fn node_names(app: &App) -> SortedMap<NodeId, String> {
+pub fn node_names(app: &App) -> BTreeMap<NodeId, String> {
     let control = app.state.member.control().filter(|_| app.state.member.is_active());
     let nodes = control.map(|control| control.nodes()).unwrap_or_default();
     nodes.into_iter().map(|node| (node.id.clone(), node.called().to_owned())).collect()
@@ -230,7 +229,7 @@ pub fn here(container: &Container, now: Timestamp) -> One {
         id: container.id.to_string(),
         image_id: container.image_id.clone(),
         service: label(label::TASK_SERVICE),
-        networks: container.endpoints.iter().map(|end| end.network_name.clone()).collect_vec(),
+        networks: container.endpoints.iter().map(|end| end.network_name.clone()).collect(),
         started: state_now.started_at,
         trouble: trouble(state_now, now).filter(|_| tone == Tone::Bad),
         ..One::default()
@@ -322,7 +321,7 @@ pub fn task_state(task: &Task) -> (Tone, String) {
 }
 
 /// Describes a task whose container is on another node, or does not exist yet.
-pub fn elsewhere(task: &Task, nodes: &SortedMap<NodeId, String>, now: Timestamp) -> One {
+pub fn elsewhere(task: &Task, nodes: &BTreeMap<NodeId, String>, now: Timestamp) -> One {
     let (tone, state) = task_state(task);
     let container = task.status.container_id.as_deref();
     let project = task.project.as_deref().unwrap_or_default();
@@ -394,7 +393,7 @@ mod tests {
             status: TaskStatus { at: Timestamp::UNIX_EPOCH, ..TaskStatus::default() },
             start_after: None,
             restarts: 0,
-            started_with: SortedMap::new(),
+            started_with: BTreeMap::new(),
             addresses: Vec::new(),
             devices: Vec::new(),
             signal: None,
@@ -420,7 +419,7 @@ mod tests {
         task.status.state = TaskState::Running;
         assert_eq!(task_state(&task), (Tone::Good, "running".into()));
         (task.status.exit_code, task.status.restart_count) = (Some(1), 3);
-        let one = elsewhere(&task, &SortedMap::new(), Timestamp::UNIX_EPOCH);
+        let one = elsewhere(&task, &BTreeMap::new(), Timestamp::UNIX_EPOCH);
         assert_eq!((one.state.as_str(), one.trouble.as_deref()), ("restarting (1)", Some("restarted 3 times")));
         assert!(one.restarts && !one.is_up);
     }

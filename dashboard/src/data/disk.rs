@@ -11,8 +11,6 @@ use hoist_api::{dto::system::DiskUsage, error::ApiError, peer::Peer};
 use hoist_engine::ListOptions;
 use hoist_proto::clock::Timestamp;
 use hoist_toolbox::blocking;
-use hoist_toolbox::task::Tracked;
-use hoist_toolbox::{Collect, Order};
 use tokio::time::Instant;
 
 use super::containers::short_name;
@@ -107,7 +105,7 @@ impl App {
             return;
         }
         let (app, peer) = (self.clone(), peer.clone());
-        self.state.tasks.start(self.closed.clone().run_until_cancelled_owned(async move {
+        self.state.tasks.spawn(self.closed.clone().run_until_cancelled_owned(async move {
             match measure(&app, peer).await {
                 Ok(items) => app.disk.known().last = Some(Arc::new(Measured { at: app.state.now(), items })),
                 Err(error) => tracing::warn!(%error, "cannot measure what fills the disk"),
@@ -164,7 +162,7 @@ async fn measure(app: &App, peer: Peer) -> Result<Vec<Item>, ApiError> {
     }
     items.extend(logs(app).await);
     items.retain(|item| item.size > 0);
-    items.order_by_key(|item| std::cmp::Reverse(item.size));
+    items.sort_by_key(|item| std::cmp::Reverse(item.size));
     Ok(items)
 }
 
@@ -182,8 +180,7 @@ async fn logs(app: &App) -> Vec<Item> {
         (container.paths.log, item)
     };
     let logs: Vec<(PathBuf, Item)> = app.state.engine.summaries(all, log).await;
-    let measured =
-        move || logs.into_iter().map(|(path, item)| Item { size: with_rotated(&path), ..item }).collect_vec();
+    let measured = move || logs.into_iter().map(|(path, item)| Item { size: with_rotated(&path), ..item }).collect();
     blocking(measured).await
 }
 

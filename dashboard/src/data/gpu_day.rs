@@ -8,7 +8,6 @@ use hoist_proto::{
     label,
     spec::{Caller, TaskState, TaskStatus},
 };
-use hoist_toolbox::{Collect, Order};
 
 use crate::{app::App, data::containers::node_names, samples::GpuTrack, text::clock};
 
@@ -82,8 +81,8 @@ impl Holders {
         for hold in all.values().flatten() {
             *hours.entry(&hold.who).or_default() += hold.length * 0.24;
         }
-        let mut hours = hours.into_iter().map(|(who, hours)| (who.to_owned(), hours)).collect_vec();
-        hours.order_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
+        let mut hours: Vec<_> = hours.into_iter().map(|(who, hours)| (who.to_owned(), hours)).collect();
+        hours.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         Self(hours)
     }
 
@@ -94,7 +93,7 @@ impl Holders {
     /// Returns each name with its colour and its hours.
     pub fn legend(&self) -> Vec<(usize, String)> {
         let line = |(who, hours): &(String, f64)| (self.colour(who), format!("{who} {}", hours_in_words(*hours)));
-        self.0.iter().take(COLOURS * 2).map(line).collect_vec()
+        self.0.iter().take(COLOURS * 2).map(line).collect()
     }
 }
 
@@ -133,7 +132,7 @@ impl Day {
             name: if hold.length < ROOM { String::new() } else { hold.who.clone() },
             title: hold.title.clone(),
         };
-        let measured: Vec<_> = track.map(|track| track.day().collect_vec()).unwrap_or_default();
+        let measured: Vec<_> = track.map(|track| track.day().collect()).unwrap_or_default();
         let place = |age: std::time::Duration| 100.0 - (age.as_secs_f64() * 100.0 / DAY).min(100.0) as f32;
         let bar = |(from, until, busy): &(std::time::Duration, std::time::Duration, f32)| {
             let (x, height) = (place(*from), busy * (HEIGHT - 2.0));
@@ -145,7 +144,7 @@ impl Day {
             let busy = measured.iter().map(|(_, _, busy)| busy).sum::<f32>() / measured.len() as f32;
             said.push_str(&format!(", busy {:.0} %", busy * 100.0));
         }
-        Self { name, said, blocks: holds.iter().map(block).collect_vec(), busy: measured.iter().map(bar).collect_vec() }
+        Self { name, said, blocks: holds.iter().map(block).collect(), busy: measured.iter().map(bar).collect() }
     }
 }
 

@@ -2,7 +2,7 @@
 //! somebody looks at a page that shows it.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -10,7 +10,6 @@ use std::{
 use futures_util::{StreamExt, stream};
 use hoist_api::error::ApiError;
 use hoist_image::{ListFilter, Reference};
-use hoist_toolbox::{Collect, SortedMap, SortedSet, task::Tracked};
 use tokio::time::Instant;
 
 use crate::app::App;
@@ -40,7 +39,7 @@ pub struct Answers(Mutex<Known>);
 struct Known {
     /// When they were asked last.
     asked: Option<Instant>,
-    answers: SortedMap<String, Newer>,
+    answers: BTreeMap<String, Newer>,
 }
 
 impl Answers {
@@ -57,7 +56,7 @@ impl Answers {
     /// Returns the images in use that have a newer version.
     pub fn newer(&self) -> Vec<String> {
         let is_newer = |(image, newer): (&String, &Newer)| (*newer == Newer::Yes).then(|| image.clone());
-        self.known().answers.iter().filter_map(is_newer).collect_vec()
+        self.known().answers.iter().filter_map(is_newer).collect()
     }
 
     /// Returns whether it is time to ask again, and notes that somebody does.
@@ -76,7 +75,7 @@ impl App {
     pub fn look_for_newer(&self) {
         if self.newer.begin() {
             let app = self.clone();
-            self.state.tasks.start(self.closed.clone().run_until_cancelled_owned(async move {
+            self.state.tasks.spawn(self.closed.clone().run_until_cancelled_owned(async move {
                 match ask(&app).await {
                     Ok(_) => app.changes.tell(),
                     Err(error) => tracing::debug!(%error, "cannot ask registries about newer images"),
@@ -93,7 +92,7 @@ impl App {
 pub async fn ask(app: &App) -> Result<usize, ApiError> {
     app.newer.known().asked = Some(Instant::now());
     let containers = app.containers().await;
-    let mut used: SortedMap<String, SortedSet<String>> = SortedMap::new();
+    let mut used: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for container in containers.iter() {
         used.entry(container.image.clone()).or_default().insert(container.image_id.clone());
     }
@@ -110,9 +109,9 @@ pub async fn ask(app: &App) -> Result<usize, ApiError> {
         // The digests that the name had when each of its containers was made.
         let of_image = |id: &String| {
             let all = digests.get(id)?.iter().filter_map(|digest| digest.strip_prefix(&prefix));
-            Some(all.map(str::to_owned).collect_vec()).filter(|all| !all.is_empty())
+            Some(all.map(str::to_owned).collect::<Vec<String>>()).filter(|all| !all.is_empty())
         };
-        let known: Vec<Vec<String>> = ids.iter().filter_map(of_image).collect_vec();
+        let known: Vec<Vec<String>> = ids.iter().filter_map(of_image).collect();
         if known.is_empty() || questions.len() == MOST {
             continue;
         }
@@ -123,7 +122,7 @@ pub async fn ask(app: &App) -> Result<usize, ApiError> {
         });
     }
     let mut answers = stream::iter(questions).buffer_unordered(AT_ONCE);
-    let mut heard = SortedMap::new();
+    let mut heard = BTreeMap::new();
     while let Some((name, known, answer)) = answers.next().await {
         let newer = match answer {
             Ok(Ok(digest)) if known.iter().all(|known| known.contains(&digest.to_string())) => Newer::No,

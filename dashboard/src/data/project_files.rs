@@ -6,8 +6,8 @@ use hoist_api::error::ApiError;
 use hoist_compose::{ConfigFile, LoadOptions, load};
 use hoist_manager::control::{own_paths, read_files};
 use hoist_proto::spec::{PullPolicy, UpOptions, UpRequest};
+use hoist_toolbox::blocking;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, blocking};
 
 use crate::{app::App, work::Origin};
 
@@ -35,7 +35,7 @@ pub async fn request(project: &str, origin: &Origin, pull: bool) -> Result<UpReq
         )));
     }
     let options = LoadOptions {
-        files: origin.files.iter().map(|file| ConfigFile::Path(file.into())).collect_vec(),
+        files: origin.files.iter().map(|file| ConfigFile::Path(file.into())).collect(),
         project_directory: Some(origin.directory.as_str()).filter(|path| !path.is_empty()).map(Into::into),
         project_name: Some(project.to_owned()),
         ..LoadOptions::new(&origin.directory)

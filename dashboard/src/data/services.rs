@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use hoist_api::service_status;
 use hoist_proto::spec::{Lifecycle, Service, Task, TaskState, UpdateState};
-use hoist_toolbox::{Collect, Order};
 
 use super::containers::{image, task_state};
 use crate::{
@@ -37,8 +36,8 @@ pub fn all(app: &App) -> Vec<(Arc<Service>, Vec<Arc<Task>>)> {
             let tasks = control.tasks_of(&service.id);
             (service, tasks)
         })
-        .collect_vec();
-    all.order_by(|(a, _), (b, _)| a.spec.name.cmp(&b.spec.name));
+        .collect();
+    all.sort_by(|(a, _), (b, _)| a.spec.name.cmp(&b.spec.name));
     all
 }
 
@@ -100,7 +99,7 @@ pub fn row(service: &Service, tasks: &[Arc<Task>]) -> Row {
     let origin = service.spec.compose.as_ref();
     let mesh =
         service.mesh.iter().flat_map(|mesh| &mesh.ports).map(|port| format!("{}→{}", port.published, port.target));
-    let mut ports: Vec<String> = mesh.collect_vec();
+    let mut ports: Vec<String> = mesh.collect();
     for port in tasks.iter().flat_map(|task| &task.status.ports) {
         let text = format!("{}→{}", port.host_port, port.container_port);
         if !ports.contains(&text) {

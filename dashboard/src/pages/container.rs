@@ -16,7 +16,6 @@ use hoist_api::{
     history::Change,
 };
 use hoist_proto::{clock::Timestamp, label};
-use hoist_toolbox::Collect;
 
 use super::logs::Shown as LogLine;
 use crate::{
@@ -127,7 +126,7 @@ pub async fn show(
             .iter()
             .enumerate()
             .map(|(place, line)| LogLine { is_here: Some(place) == here, ..LogLine::of(line, now) })
-            .collect_vec(),
+            .collect(),
         more,
         is_past: at.is_some(),
         note,
@@ -270,8 +269,7 @@ fn state(state: &State) -> (Tone, String) {
 fn charts(track: &crate::samples::Track<crate::samples::Use>) -> Vec<String> {
     let chart = |title: &str, now: String, points: Vec<Option<f32>>, say: &dyn Fn(f32) -> String| {
         let top = points.iter().flatten().copied().fold(0.0_f32, f32::max);
-        let scaled =
-            points.iter().map(|point| point.map(|point| if top > 0.0 { point / top } else { 0.0 })).collect_vec();
+        let scaled = points.iter().map(|point| point.map(|point| if top > 0.0 { point / top } else { 0.0 })).collect();
         Chart { title: title.into(), now, of: String::new(), spans: HOUR, most: say(top), points: scaled }.show()
     };
     let percent = |cpu: f32| format!("{:.1} %", cpu * 100.0);
@@ -288,7 +286,7 @@ fn charts(track: &crate::samples::Track<crate::samples::Use>) -> Vec<String> {
 fn groups(found: &Inspect, with_values: bool) -> Vec<(&'static str, Vec<(String, String)>)> {
     let line = |name: &str, value: &str| (name.to_owned(), plain(value));
     let host = &found.host_config;
-    let command: Vec<&str> = std::iter::once(&found.path).chain(&found.args).map(String::as_str).collect_vec();
+    let command: Vec<&str> = std::iter::once(&found.path).chain(&found.args).map(String::as_str).collect();
     let limit = |bytes: i64| if bytes > 0 { self::bytes(bytes.unsigned_abs()) } else { "none".to_owned() };
     let general = vec![
         line("ID", &found.id),
@@ -309,7 +307,7 @@ fn groups(found: &Inspect, with_values: bool) -> Vec<(&'static str, Vec<(String,
     ];
     let ports = found.network_settings.ports.iter().map(|(port, bindings)| {
         let places = bindings.iter().flatten().map(|binding| format!("{}:{}", binding.host_ip, binding.host_port));
-        let places: Vec<String> = places.collect_vec();
+        let places: Vec<String> = places.collect();
         (port.clone(), if places.is_empty() { "not published".to_owned() } else { places.join(", ") })
     });
     let networks = found.network_settings.networks.iter().map(|(name, end)| line(name, &end.ip_address));
@@ -322,11 +320,11 @@ fn groups(found: &Inspect, with_values: bool) -> Vec<(&'static str, Vec<(String,
     let secret = |(name, value): (String, String)| (name, if with_values { value } else { "hidden".to_owned() });
     let groups = [
         ("General", general),
-        ("Ports", ports.collect_vec()),
-        ("Networks", networks.collect_vec()),
-        ("Mounts", mounts.collect_vec()),
-        ("Environment", found.config.env.iter().map(pair).map(secret).collect_vec()),
-        ("Labels", found.config.labels.iter().map(|(name, value)| line(name, value)).collect_vec()),
+        ("Ports", ports.collect()),
+        ("Networks", networks.collect()),
+        ("Mounts", mounts.collect()),
+        ("Environment", found.config.env.iter().map(pair).map(secret).collect()),
+        ("Labels", found.config.labels.iter().map(|(name, value)| line(name, value)).collect()),
     ];
-    groups.into_iter().filter(|(_, lines): &(_, Vec<_>)| !lines.is_empty()).collect_vec()
+    groups.into_iter().filter(|(_, lines): &(_, Vec<_>)| !lines.is_empty()).collect()
 }

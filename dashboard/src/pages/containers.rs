@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
-use hoist_toolbox::Collect;
 
 use crate::{
     app::App,
@@ -52,7 +51,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         link: wish.with("show", key),
         is_chosen: key == chosen,
     };
-    let mut choices: Vec<Choice> = CHOICES.iter().map(choice).collect_vec();
+    let mut choices: Vec<Choice> = CHOICES.iter().map(choice).collect();
     choices.retain(|choice| choice.name != "Replaced" || choice.count > 0 || choice.is_chosen);
     if let Some((_, _, fits)) = CHOICES.iter().find(|(_, key, _)| *key == chosen) {
         all.retain(fits);
@@ -60,7 +59,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     let table = Table {
         noun: "container",
         columns: COLUMNS,
-        rows: all.iter().map(One::row).collect_vec(),
+        rows: all.iter().map(One::row).collect(),
         empty: "There are no containers here. \"hoist up\" runs a compose file, \"hoist run\" one container.",
     };
     let body = render(&List { title: "Containers", about: "", choices, table: table.show(&wish) });

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{Extension, extract::State as With, http::Method};
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use serde_json::Value;
 
 use crate::{
@@ -53,7 +53,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         value: bytes(*size),
         percent: u8::try_from(size * 100 / most).unwrap_or(100),
     };
-    let bars = Bars { title: "By kind", bars: sums.iter().map(bar).collect_vec() };
+    let bars = Bars { title: "By kind", bars: sums.iter().map(bar).collect() };
     let row = |item: &crate::data::disk::Item| Row {
         cells: vec![
             Cell::number(bytes(item.size), item.size as f64),
@@ -73,7 +73,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         ],
         buttons: Vec::new(),
     };
-    let rows = items.iter().map(row).collect_vec();
+    let rows = items.iter().map(row).collect();
     let empty =
         if last.is_some() { "Nothing needs any space." } else { "Measuring… This page will show the result." };
     let body = render(&Disk {

@@ -9,7 +9,6 @@ use axum::{Extension, extract::State as With};
 use hoist_api::history::Change;
 use hoist_engine::Event;
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::{Collect, Order};
 
 use super::containers::{Choice, List};
 use crate::{
@@ -153,7 +152,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     let now = app.state.now();
     let (mut lines, names) = happened(&app);
     lines.extend(app.state.history.changes().iter().map(|change| changed(change, &names)));
-    lines.order_by_key(|line| std::cmp::Reverse(line.time));
+    lines.sort_by_key(|line| std::cmp::Reverse(line.time));
     let chosen = wish.text("show");
     let choice = |&(name, key, fits): &(&'static str, &str, Fits)| Choice {
         name,
@@ -161,7 +160,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         link: wish.with("show", key),
         is_chosen: key == chosen,
     };
-    let choices = CHOICES.iter().map(choice).collect_vec();
+    let choices = CHOICES.iter().map(choice).collect();
     if let Some((_, _, fits)) = CHOICES.iter().find(|(_, key, _)| *key == chosen) {
         lines.retain(fits);
     }
@@ -175,7 +174,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         ],
         buttons: Vec::new(),
     };
-    let rows = lines.into_iter().map(row).collect_vec();
+    let rows = lines.into_iter().map(row).collect();
     let empty = "Nothing has happened since the daemon started.";
     let table = Table { noun: "event", columns: COLUMNS, rows, empty }.show(&wish);
     let about = "What has happened on this machine since the daemon started, and who has changed what.";

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::{Extension, extract::State as With};
 use hoist_proto::spec::Caller;
-use hoist_toolbox::Collect;
 
 use super::containers::List;
 use crate::{
@@ -61,7 +60,7 @@ pub async fn find(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         let named = |id: &str| !id.is_empty() && (id.starts_with(&words) || words.starts_with(id) && id.len() >= 12);
         name.to_lowercase() == words || *other == words || is_id && (named(id) || named(other))
     };
-    let exact = all.iter().filter(is_it).collect_vec();
+    let exact: Vec<_> = all.iter().filter(is_it).collect();
     if let [(_, _, path, _, _)] = exact.as_slice() {
         return go(path);
     }
@@ -74,7 +73,7 @@ pub async fn find(With(app): With<App>, Extension(session): Extension<Arc<Sessio
             cells: vec![(*kind).into(), Cell::link(name, path), details.as_str().into()],
             buttons: Vec::new(),
         })
-        .collect_vec();
+        .collect();
     let about = format!("{} for “{}”", count(rows.len(), "result"), wish.text("q"));
     let empty = "Nothing has this name, image or id. Texts in logs are found on the page Logs.";
     let table = Table { noun: "result", columns: COLUMNS, rows, empty }.plain();

@@ -1,11 +1,10 @@
 //! `GET /gpus`: the GPUs of all nodes, who holds them and what they do.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::device::Devices;
-use hoist_toolbox::{Collect, SortedSet};
 use serde_json::Value;
 
 use crate::{
@@ -52,8 +51,8 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         Err(_) => app.api.get::<Devices>(session.peer.clone(), PATH).await?,
     };
     let is_gpu = |device: &&Value| device["Capabilities"].as_array().into_iter().flatten().any(|one| one == "gpu");
-    let gpus: Vec<&Value> = listed.devices.iter().filter(is_gpu).collect_vec();
-    let nodes = gpus.iter().map(|gpu| text(gpu, "Node")).collect::<SortedSet<_>>().len();
+    let gpus: Vec<&Value> = listed.devices.iter().filter(is_gpu).collect();
+    let nodes = gpus.iter().map(|gpu| text(gpu, "Node")).collect::<BTreeSet<_>>().len();
     let holds = gpu_day::holds(&app);
     let holders = Holders::of(&holds);
     let days = app.samples.gpus(|tracks| {
@@ -65,14 +64,14 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
             let held = holds.get(&(node, kind, id)).map_or(&[][..], Vec::as_slice);
             render(&Day::new(shown, held, &holders, track))
         };
-        gpus.iter().take(MOST).map(day).collect_vec()
+        gpus.iter().take(MOST).map(day).collect()
     });
     let now = app.state.now();
     let times = [18, 12, 6].map(|hours| {
         let time = (now - jiff::SignedDuration::from_hours(hours)).to_zoned(jiff::tz::TimeZone::system());
         time.strftime("%H:%M").to_string()
     });
-    let rows = gpus.iter().map(|gpu| row(gpu)).collect_vec();
+    let rows = gpus.iter().map(|gpu| row(gpu)).collect();
     let table = Table { noun: "GPU", columns: COLUMNS, rows, empty: EMPTY }.show(&wish);
     let body = render(&Gpus { warnings: listed.warnings, days, holders: holders.legend(), times, table });
     app.page(&session, &Page { title: "GPUs".into(), menu: "/gpus", body, ..Page::default() })
@@ -99,7 +98,7 @@ fn row(gpu: &Value) -> Row {
             ("", _) => text(holder, "Name").to_owned(),
             (user, job) => format!("{user}, job {job}"),
         })
-        .collect_vec();
+        .collect();
     let figures = &gpu["Figures"];
     let busy = figures["Utilisation"].as_u64();
     let (tone, state) = match (text(gpu, "SetAside"), holders.is_empty()) {

@@ -1,11 +1,13 @@
 //! `GET /images`: the images of this machine, and whether newer ones exist.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_image::{ListFilter, Reference};
-use hoist_toolbox::{Collect, SortedSet};
 
 use crate::{
     app::App,
@@ -44,8 +46,8 @@ fn with_tag(name: &str) -> String {
 /// Says which projects use an image that has a newer version.
 fn projects(containers: &[One], image: &str) -> String {
     let uses = |one: &&One| !one.project.is_empty() && with_tag(&one.image) == image;
-    let projects: SortedSet<&str> = containers.iter().filter(uses).map(|one| one.project.as_str()).collect();
-    match projects.into_iter().collect_vec().as_slice() {
+    let projects: BTreeSet<&str> = containers.iter().filter(uses).map(|one| one.project.as_str()).collect();
+    match projects.into_iter().collect::<Vec<_>>().as_slice() {
         [] => String::new(),
         [one] => format!("update project {one}"),
         several => format!("update projects {}", several.join(", ")),

@@ -1,6 +1,6 @@
 //! `/jobs`: the queue, why jobs wait, and who has used how much.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use askama::Template;
 use axum::{
@@ -13,7 +13,6 @@ use hoist_proto::{
     clock::Timestamp,
     spec::{Caller, Job, JobState, UsageRow},
 };
-use hoist_toolbox::{Collect, Order, SortedMap};
 
 use super::services;
 use crate::{
@@ -67,7 +66,7 @@ pub async fn list(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     let control = app.state.control()?;
     let (mut jobs, now) = (control.jobs(&Caller::default()), app.state.now());
     // Running jobs first, then waiting ones in their order, then those that have ended last.
-    jobs.order_by_key(|job| {
+    jobs.sort_by_key(|job| {
         let number = i64::try_from(job.number).unwrap_or(i64::MAX);
         let state = job.status.state;
         let order = if state == JobState::Running { 0 } else { 1 + u8::from(state.is_final()) };
@@ -75,15 +74,15 @@ pub async fn list(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     });
     let number = |state| jobs.iter().filter(|job| job.status.state == state).count();
     let said = format!("{} running, {} waiting", count(number(JobState::Running), "job"), number(JobState::Pending));
-    let rows = jobs.iter().map(|job| row(job, now)).collect_vec();
+    let rows = jobs.iter().map(|job| row(job, now)).collect();
     let empty = "The queue is empty. \"hoist job submit\" adds a job.";
     let bars = [waits(&jobs), usage(&control.usage(&Caller::default()), now)];
     let bars = bars.iter().filter(|bars| !bars.bars.is_empty()).map(render);
     let wait = |job: &Job| (job.meta.created, job.status.started.or(job.status.ended));
-    let queue = (!jobs.is_empty()).then(|| queue(&jobs.iter().map(wait).collect_vec(), now).show());
+    let queue = (!jobs.is_empty()).then(|| queue(&jobs.iter().map(wait).collect::<Vec<_>>(), now).show());
     let body = render(&Jobs {
         said,
-        charts: queue.into_iter().chain(bars).collect_vec(),
+        charts: queue.into_iter().chain(bars).collect(),
         table: Table { noun: "job", columns: COLUMNS, rows, empty }.show(&wish),
     });
     app.page(&session, &Page { title: "Jobs".into(), menu: "/jobs", body, ..Page::default() })
@@ -122,7 +121,7 @@ fn row(job: &Job, now: Timestamp) -> Row {
         "gpu" => format!("{number} GPU"),
         kind => format!("{number} {kind}"),
     };
-    let mut wants: Vec<String> = each.devices.iter().map(named).collect_vec();
+    let mut wants: Vec<String> = each.devices.iter().map(named).collect();
     wants.extend(each.requests.iter().map(|request| match usize::try_from(request.count.unwrap_or(1)) {
         Ok(number) => count(number, "device"),
         Err(_) => "all devices".to_owned(),
@@ -173,7 +172,7 @@ fn queue(waits: &[(Timestamp, Option<Timestamp>)], now: Timestamp) -> Chart {
         let at = now - jiff::SignedDuration::from_secs((DAY - 1 - place) as i64 * QUARTER);
         waits.iter().filter(|(from, until)| *from <= at && until.is_none_or(|until| until > at)).count()
     };
-    let numbers: Vec<usize> = (0..DAY).map(number).collect_vec();
+    let numbers: Vec<usize> = (0..DAY).map(number).collect();
     let most = numbers.iter().copied().max().unwrap_or(0);
     let longest = waits.iter().filter(|(_, until)| until.is_none()).map(|(from, _)| *from).min();
     Chart {
@@ -182,7 +181,7 @@ fn queue(waits: &[(Timestamp, Option<Timestamp>)], now: Timestamp) -> Chart {
         of: longest.map(|since| format!("the longest for {}", age(since, now))).unwrap_or_default(),
         spans: &[(DAY, "last day")],
         most: count(most, "job"),
-        points: numbers.iter().map(|number| Some(*number as f32 / most.max(1) as f32)).collect_vec(),
+        points: numbers.iter().map(|number| Some(*number as f32 / most.max(1) as f32)).collect(),
     }
 }
 
@@ -201,7 +200,7 @@ fn waits(jobs: &[Job]) -> Bars {
         value: number.to_string(),
         percent: u8::try_from(number * 100 / all.max(1)).unwrap_or(100),
     };
-    let bars = if all == 0 { Vec::new() } else { numbers.iter().zip(&WAITS).map(bar).collect_vec() };
+    let bars = if all == 0 { Vec::new() } else { numbers.iter().zip(&WAITS).map(bar).collect() };
     Bars { title: "How long jobs have waited", bars }
 }
 
@@ -209,12 +208,12 @@ fn waits(jobs: &[Job]) -> Bars {
 fn usage(rows: &[UsageRow], now: Timestamp) -> Bars {
     let first =
         now.checked_sub(jiff::SignedDuration::from_hours(7 * 24)).unwrap_or(now).strftime("%Y-%m-%d").to_string();
-    let mut users = SortedMap::<&str, u64>::new();
+    let mut users = BTreeMap::<&str, u64>::new();
     for row in rows.iter().filter(|row| row.day > first) {
         *users.entry(&row.user).or_default() += row.device_millis;
     }
-    let mut users = users.into_iter().filter(|(_, millis)| *millis > 0).collect_vec();
-    users.order_by_key(|(_, millis)| std::cmp::Reverse(*millis));
+    let mut users: Vec<_> = users.into_iter().filter(|(_, millis)| *millis > 0).collect();
+    users.sort_by_key(|(_, millis)| std::cmp::Reverse(*millis));
     users.truncate(8);
     let most = users.first().map_or(1, |(_, millis)| *millis);
     let bar = |(user, millis): &(&str, u64)| Bar {
@@ -222,7 +221,7 @@ fn usage(rows: &[UsageRow], now: Timestamp) -> Bars {
         value: hours_in_words(*millis as f64 / 3.6e6),
         percent: u8::try_from(millis * 100 / most).unwrap_or(100),
     };
-    Bars { title: "GPU hours in the last 7 days", bars: users.iter().map(bar).collect_vec() }
+    Bars { title: "GPU hours in the last 7 days", bars: users.iter().map(bar).collect() }
 }
 
 #[derive(Template)]
@@ -249,7 +248,7 @@ pub async fn show(
     let control = app.state.control()?;
     let (jobs, now) = (control.jobs_called(&Caller::default(), &name)?, app.state.now());
     if let [job] = jobs.as_slice() {
-        let tasks = control.job_tasks(&Caller::default(), &name)?.into_iter().map(Arc::new).collect_vec();
+        let tasks: Vec<_> = control.job_tasks(&Caller::default(), &name)?.into_iter().map(Arc::new).collect();
         let shown = row(job, now);
         let mut about = format!("Submitted by {} {} ago", job.user, age(job.meta.created, now));
         if !shown.cells[WANTS].text.is_empty() {
@@ -270,7 +269,7 @@ pub async fn show(
         });
         return app.page(&session, &Page { title, menu: "/jobs", body, ..Page::default() });
     }
-    let rows = jobs.iter().map(|job| row(job, now)).collect_vec();
+    let rows = jobs.iter().map(|job| row(job, now)).collect();
     let table = Table { noun: "job", columns: COLUMNS, rows, empty: "There are none." }.show(&wish);
     let body = render(&Jobs { said: format!("Array {name}"), charts: Vec::new(), table });
     app.page(&session, &Page { title: format!("Jobs {name}"), menu: "/jobs", body, ..Page::default() })

@@ -1,13 +1,12 @@
 //! `GET /logs`: finds lines in the logs of all containers, old ones too. Without a text, it shows the newest lines of a
 //! project together.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::log::Found;
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::{Collect, Order, SortedSet};
 use regex::{Regex, RegexBuilder};
 
 use crate::{
@@ -111,12 +110,12 @@ async fn newest(app: &App, session: &Session, containers: &[&One], since: &str) 
         // Some logging drivers keep nothing here, and a node may be down.
         let read = tokio::time::timeout(PATIENCE, log_lines::read(app, session, &one.id, what)).await;
         let lines = read.ok().and_then(Result::ok).unwrap_or_default();
-        lines.into_iter().map(|line| (line, one)).collect_vec()
+        lines.into_iter().map(|line| (line, one)).collect::<Vec<_>>()
     });
-    let mut lines = futures_util::future::join_all(reads).await.into_iter().flatten().collect_vec();
-    lines.order_by_key(|(line, _)| std::cmp::Reverse(line.time));
+    let mut lines: Vec<_> = futures_util::future::join_all(reads).await.into_iter().flatten().collect();
+    lines.sort_by_key(|(line, _)| std::cmp::Reverse(line.time));
     lines.truncate(LIMIT);
-    lines.iter().map(|(line, one)| Shown::of(line, now).in_container(&one.name, &one.id, line.time)).collect_vec()
+    lines.iter().map(|(line, one)| Shown::of(line, now).in_container(&one.name, &one.id, line.time)).collect()
 }
 
 struct Choice {
@@ -154,7 +153,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         is_chosen: value == chosen,
     };
     let mut projects = vec![choice("", "all projects", wish.text("project"))];
-    let names: SortedSet<&str> = all.iter().map(|one| one.project.as_str()).filter(|name| !name.is_empty()).collect();
+    let names: BTreeSet<&str> = all.iter().map(|one| one.project.as_str()).filter(|name| !name.is_empty()).collect();
     projects.extend(names.into_iter().map(|name| choice(name, name, wish.text("project"))));
     let mut containers = vec![choice("", "all containers", container)];
     containers.extend(all.iter().filter(|one| one.is_made).map(|one| {
@@ -183,7 +182,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
                 && (wish.text("project").is_empty() || one.project == wish.text("project"))
                 && (container.is_empty() || is_chosen(one))
         };
-        let mut wanted: Vec<&One> = all.iter().filter(is_wanted).collect_vec();
+        let mut wanted: Vec<&One> = all.iter().filter(is_wanted).collect();
         if wish.text("project").is_empty() && container.is_empty() {
             // All logs would take too long: some of those that grow are a beginning.
             wanted.retain(|one| one.is_up);
@@ -215,7 +214,7 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         is_regex,
         projects,
         containers,
-        spans: SPANS.iter().map(|(value, name)| choice(value, name, wish.text("since"))).collect_vec(),
+        spans: SPANS.iter().map(|(value, name)| choice(value, name, wish.text("since"))).collect(),
         lines,
         said,
         warnings: found.warnings,

@@ -6,7 +6,6 @@ use axum::{Extension, extract::State as With};
 use hoist_api::dto::network::Network;
 use hoist_proto::spec::{Availability, NodeState, TaskState};
 use hoist_toolbox::blocking;
-use hoist_toolbox::{Collect, Order};
 
 use super::containers::List;
 use crate::{
@@ -51,7 +50,7 @@ pub async fn volumes(With(app): With<App>, Extension(session): Extension<Arc<Ses
     let now = app.state.now();
     let row = |volume: &hoist_volume::Volume| {
         let users: Vec<&str> =
-            volume.users.iter().map(|id| names.get(id.as_str()).copied().unwrap_or(id.as_str())).collect_vec();
+            volume.users.iter().map(|id| names.get(id.as_str()).copied().unwrap_or(id.as_str())).collect();
         let state = if users.is_empty() { (Tone::Idle, "unused") } else { (Tone::Good, "in use") };
         let created = Cell::number(format!("{} ago", age(volume.created, now)), -(volume.created.as_second() as f64));
         // The names of anonymous volumes are long numbers.
@@ -70,14 +69,14 @@ pub async fn volumes(With(app): With<App>, Extension(session): Extension<Arc<Ses
             buttons: Vec::new(),
         }
     };
-    let rows = volumes.iter().map(row).collect_vec();
+    let rows = volumes.iter().map(row).collect();
     let table = Table { noun: "volume", columns: VOLUMES, rows, empty: "There are no volumes. Compose files name them under \"volumes:\", and \"hoist volume create\" makes one." }.show(&wish);
     page(&app, &session, "Volumes", "/volumes", "", table)
 }
 
 pub async fn networks(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
     let mut networks: Vec<Network> = app.api.get(session.peer.clone(), "/networks").await?;
-    networks.order_by(|a, b| a.name.cmp(&b.name));
+    networks.sort_by(|a, b| a.name.cmp(&b.name));
     let containers = app.containers().await;
     let mut users = HashMap::<&str, Vec<&str>>::new();
     for one in containers.iter() {
@@ -92,7 +91,7 @@ pub async fn networks(With(app): With<App>, Extension(session): Extension<Arc<Se
             true if network.scope == "swarm" && app.state.member.is_active() => Cell::state(Tone::Idle, "not here"),
             true => Cell::state(Tone::Idle, "unused"),
         };
-        let subnets: Vec<&str> = network.ipam.config.iter().map(|config| config.subnet.as_str()).collect_vec();
+        let subnets: Vec<&str> = network.ipam.config.iter().map(|config| config.subnet.as_str()).collect();
         rows.push(Row {
             cells: vec![
                 state,
@@ -132,7 +131,7 @@ pub async fn nodes(With(app): With<App>, Extension(session): Extension<Arc<Sessi
         let tasks = control.tasks_on(&node.id).iter().filter(|task| task.status.state == TaskState::Running).count();
         let machine = &node.description;
         let devices: Vec<String> =
-            machine.devices.iter().map(|kind| format!("{} {}", kind.devices.len(), kind.name)).collect_vec();
+            machine.devices.iter().map(|kind| format!("{} {}", kind.devices.len(), kind.name)).collect();
         let role = if node.manager { "manager" } else { "worker" };
         Row {
             cells: vec![
@@ -147,7 +146,7 @@ pub async fn nodes(With(app): With<App>, Extension(session): Extension<Arc<Sessi
             buttons: Vec::new(),
         }
     };
-    let rows = control.nodes().iter().map(row).collect_vec();
+    let rows = control.nodes().iter().map(row).collect();
     let table = Table {
         noun: "node",
         columns: NODES,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_proto::spec::{JobState, NodeState};
-use hoist_toolbox::Collect;
 
 use crate::{
     app::App,
@@ -137,18 +136,18 @@ fn charts(app: &App) -> Vec<String> {
                 of: String::new(),
                 spans: HOUR,
                 most: format!("{}/s", bytes(most(&network) as u64)),
-                points: network.iter().map(|value| value.map(|value| value / top)).collect_vec(),
+                points: network.iter().map(|value| value.map(|value| value / top)).collect(),
             },
         ]
     });
     let gpus = app.samples.gpus(|tracks| {
-        let all: Vec<Vec<Option<f32>>> = tracks.values().map(|track| track.hour.hour(|used| used.busy)).collect_vec();
+        let all: Vec<Vec<Option<f32>>> = tracks.values().map(|track| track.hour.hour(|used| used.busy)).collect();
         let now = tracks.values().map(|track| track.hour.now.busy).sum::<f32>() / all.len().max(1) as f32;
         let mean = |place: usize| {
-            let known: Vec<f32> = all.iter().filter_map(|one| one[place]).collect_vec();
+            let known: Vec<f32> = all.iter().filter_map(|one| one[place]).collect();
             (!known.is_empty()).then(|| known.iter().sum::<f32>() / known.len() as f32)
         };
-        let points: Vec<Option<f32>> = (0..all.first().map_or(0, Vec::len)).map(mean).collect_vec();
+        let points: Vec<Option<f32>> = (0..all.first().map_or(0, Vec::len)).map(mean).collect();
         (all.len(), now, points)
     });
     if let (number @ 1.., now, points) = gpus {
@@ -161,5 +160,5 @@ fn charts(app: &App) -> Vec<String> {
             points,
         });
     }
-    charts.iter().map(Chart::show).collect_vec()
+    charts.iter().map(Chart::show).collect()
 }

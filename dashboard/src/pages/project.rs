@@ -1,6 +1,6 @@
 //! `GET /projects/{name}`: a project's services and containers, what `up` would change, up and down.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use askama::Template;
 use axum::{
@@ -11,7 +11,7 @@ use axum::{
 use futures_util::StreamExt;
 use hoist_api::error::ApiError;
 use hoist_proto::spec::{Plan, PlanAction, ProjectEvent, Service, Task};
-use hoist_toolbox::{Collect, SortedSet, json};
+use hoist_toolbox::json;
 
 use crate::{
     api::part,
@@ -66,10 +66,10 @@ pub async fn show(
     wish: Wish,
 ) -> Shown {
     let work = app.works.of(&name);
-    let services = services::all(&app)
+    let services: Vec<_> = services::all(&app)
         .into_iter()
         .filter(|(service, _)| service.spec.compose.as_ref().is_some_and(|origin| origin.project == name))
-        .collect_vec();
+        .collect();
     if services.is_empty() && work.is_none() {
         return Err(ApiError::not_found(format!("no such project: {name}")).into());
     }
@@ -77,7 +77,7 @@ pub async fn show(
     all.retain(|one| one.project == name && !one.is_past);
     let name_prefix = format!("{name}_");
     app.look_for_newer();
-    let newer: SortedSet<&String> =
+    let newer: BTreeSet<&String> =
         all.iter().map(|one| &one.image).filter(|image| app.newer.of(image) == Some(Newer::Yes)).collect();
     // The project is in the heading.
     let service = |(service, tasks): &(Arc<Service>, Vec<Arc<Task>>)| {
@@ -93,7 +93,7 @@ pub async fn show(
         row
     };
     let body = render(&Project {
-        newer: newer.into_iter().cloned().collect_vec(),
+        newer: newer.into_iter().cloned().collect(),
         path: format!("/projects/{}", part(&name)),
         origin: app.origin(&name),
         is_there: !services.is_empty(),
@@ -102,14 +102,14 @@ pub async fn show(
         services: Table {
             noun: "service",
             columns: services::COLUMNS,
-            rows: services.iter().map(service).collect_vec(),
+            rows: services.iter().map(service).collect(),
             empty: "The project is down.",
         }
         .plain(),
         containers: Table {
             noun: "container",
             columns: containers::COLUMNS,
-            rows: all.iter().map(container).collect_vec(),
+            rows: all.iter().map(container).collect(),
             empty: "It has no containers.",
         }
         .show(&wish),
@@ -146,7 +146,7 @@ pub async fn changes(
         PlanAction::Create | PlanAction::Start => Tone::Good,
         PlanAction::Keep => Tone::Idle,
     };
-    let steps = plan.steps.iter().filter(|step| step.action != PlanAction::Keep).collect_vec();
+    let steps: Vec<_> = plan.steps.iter().filter(|step| step.action != PlanAction::Keep).collect();
     let row = |step: &&hoist_proto::spec::PlanStep| Row {
         cells: vec![
             Cell::state(tone(step.action), step.action.to_string()),
@@ -155,7 +155,7 @@ pub async fn changes(
         ],
         buttons: Vec::new(),
     };
-    let rows: Vec<Row> = steps.iter().map(row).collect_vec();
+    let rows: Vec<Row> = steps.iter().map(row).collect();
     let title = format!("{name}: changes");
     let body = render(&Changes {
         path: format!("/projects/{}", part(&name)),
@@ -171,7 +171,7 @@ pub async fn changes(
 
 /// Errors in compose files have a line for each mistake.
 fn plain_lines(text: &str) -> String {
-    text.lines().map(plain).collect_vec().join("\n")
+    text.lines().map(plain).collect::<Vec<_>>().join("\n")
 }
 
 /// `POST /projects/{name}/{verb}`: `up`, `down`, `start` and `stop`.
@@ -228,7 +228,7 @@ async fn follow(
         let part = part.map_err(|error| ApiError::unavailable(format!("the answer broke off: {error}")))?;
         rest.extend_from_slice(&part);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = rest.drain(..=end).collect_vec();
+            let line: Vec<u8> = rest.drain(..=end).collect();
             // Newer managers may report more than this node knows.
             let Ok(event) = json::from_slice::<ProjectEvent>(&line) else { continue };
             app.works.note(project, &event);

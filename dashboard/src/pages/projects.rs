@@ -1,9 +1,11 @@
 //! `GET /projects`: compose projects, and those that were taken down here.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use axum::{Extension, extract::State as With};
-use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 
 use super::containers::List;
 use crate::{
@@ -18,15 +20,15 @@ const COLUMNS: &[Column] =
     &[column("State", "short"), column("Name", ""), column("Containers", "wide"), column("Files", "wider")];
 
 /// Returns `5 running, 1 exited`.
-fn numbers(states: &SortedMap<String, u32>) -> String {
-    let mut states = states.iter().collect_vec();
-    states.order_by_key(|(_, number)| std::cmp::Reverse(**number));
-    states.iter().map(|(state, number)| format!("{number} {state}")).collect_vec().join(", ")
+fn numbers(states: &BTreeMap<String, u32>) -> String {
+    let mut states: Vec<_> = states.iter().collect();
+    states.sort_by_key(|(_, number)| std::cmp::Reverse(**number));
+    states.iter().map(|(state, number)| format!("{number} {state}")).collect::<Vec<_>>().join(", ")
 }
 
 pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
     let projects = app.state.control()?.projects();
-    let known: SortedSet<&str> = projects.iter().map(|project| project.name.as_str()).collect();
+    let known: BTreeSet<&str> = projects.iter().map(|project| project.name.as_str()).collect();
     let name = |name: &str| Cell::link(name, format!("/projects/{name}"));
     let mut rows = Vec::new();
     for project in &projects {

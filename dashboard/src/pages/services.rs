@@ -8,7 +8,6 @@ use axum::{
     extract::{Path, State as With},
 };
 use hoist_proto::spec::Task;
-use hoist_toolbox::{Collect, Order};
 
 use super::containers::List;
 use crate::{
@@ -33,7 +32,7 @@ pub const TASKS: &[Column] = &[
 ];
 
 pub async fn list(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
-    let rows = services::all(&app).iter().map(|(service, tasks)| services::row(service, tasks)).collect_vec();
+    let rows = services::all(&app).iter().map(|(service, tasks)| services::row(service, tasks)).collect();
     let empty =
         "There are no services. \"hoist up\" makes those of a compose file, \"hoist service create\" a single one.";
     let table = Table { noun: "service", columns: services::COLUMNS, rows, empty }.show(&wish);
@@ -51,7 +50,7 @@ pub async fn show(
     let control = app.state.control()?;
     let service = control.service(&id)?;
     let mut tasks = control.tasks_of(&service.id);
-    tasks.order_by(|a, b| (a.slot, b.meta.created).cmp(&(b.slot, a.meta.created)));
+    tasks.sort_by(|a, b| (a.slot, b.meta.created).cmp(&(b.slot, a.meta.created)));
     let (_, word, why) = services::state(&service, &tasks);
     let about = if why.is_empty() { word } else { format!("{word}: {why}") };
     let table = Table { noun: "task", columns: TASKS, rows: rows(&app, &tasks), empty: "It has no tasks." }.show(&wish);
@@ -79,7 +78,7 @@ pub fn rows(app: &App, tasks: &[Arc<Task>]) -> Vec<Row> {
             buttons: Vec::new(),
         }
     };
-    tasks.iter().map(row).collect_vec()
+    tasks.iter().map(row).collect()
 }
 
 #[derive(Template)]
@@ -116,8 +115,8 @@ pub async fn task(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         container: if one.is_made { one.path } else { String::new() },
         node: one.node,
         home: home.unwrap_or_default(),
-        suitable: suitable.collect_vec(),
-        refused: refused.collect_vec(),
+        suitable: suitable.collect(),
+        refused: refused.collect(),
     });
     app.page(&session, &Page { title: one.name, menu: "/services", body, ..Page::default() })
 }

@@ -17,7 +17,6 @@ use axum::{
 use hoist_api::error::ApiError;
 use hoist_proto::clock::Timestamp;
 use hoist_toolbox::blocking;
-use hoist_toolbox::{Collect, Order};
 use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags};
 use tokio::io::AsyncReadExt;
 
@@ -106,7 +105,7 @@ pub async fn show(
     for (end, _) in inside.match_indices('/').chain((!inside.is_empty()).then_some((inside.len(), ""))) {
         way.push((plain(inside[..end].rsplit('/').next().unwrap_or_default()), address(&inside[..end])));
     }
-    let rows = entries.iter().map(row).collect_vec();
+    let rows = entries.iter().map(row).collect();
     let table = Table { noun: "file", columns: COLUMNS, rows, empty: "This directory is empty." }.show(&wish);
     let mountpoint = volume.mountpoint.display().to_string();
     let body = render(&Volume { mountpoint, way, is_cut, table });
@@ -160,7 +159,7 @@ fn open(root: &FilePath, inside: &str) -> std::io::Result<Found> {
             changed: Timestamp::from_second(about.st_mtime).ok(),
         });
     }
-    entries.order_by(|a, b| (a.kind != FileType::Directory, &a.name).cmp(&(b.kind != FileType::Directory, &b.name)));
+    entries.sort_by(|a, b| (a.kind != FileType::Directory, &a.name).cmp(&(b.kind != FileType::Directory, &b.name)));
     Ok(Found::Directory(entries, is_cut))
 }
 

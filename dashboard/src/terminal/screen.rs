@@ -2,7 +2,6 @@
 
 use std::num::NonZeroU16;
 
-use hoist_toolbox::Collect;
 use serde_json::{Value, json};
 use vt100::{Callbacks, Cell, Color, Parser};
 
@@ -112,7 +111,7 @@ impl Screen {
         {
             text.truncate(text.trim_end().len());
         }
-        Value::from(pieces.into_iter().map(|(text, class)| json!([text, class])).collect_vec())
+        Value::from(pieces.into_iter().map(|(text, class)| json!([text, class])).collect::<Vec<_>>())
     }
 }
 

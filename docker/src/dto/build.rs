@@ -1,5 +1,7 @@
 //! Builds in Hoist's own API: the request of the command line, and the lines of the response.
 
+use std::collections::BTreeMap;
+
 use hoist_build::{
     Attestations, BuildEvent, BuildResult, CacheLocation, ImageOutput,
     dockerfile::{
@@ -9,23 +11,22 @@ use hoist_build::{
     },
 };
 use hoist_proto::spec::{Resources, Ulimit};
-use hoist_toolbox::{DeserializeFields, SortedMap};
 use serde::{Deserialize, Serialize};
 
 /// The body of `POST /hoist/v1/build`.
-#[derive(Debug, Clone, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BuildOrder {
     pub dockerfile: String,
     pub dockerfile_name: String,
     /// The ID of a context that was sent earlier.
     pub context: Option<String>,
-    pub contexts: SortedMap<String, ContextRef>,
+    pub contexts: BTreeMap<String, ContextRef>,
     pub target: Option<String>,
-    pub args: SortedMap<String, String>,
-    pub labels: SortedMap<String, String>,
-    pub annotations: SortedMap<String, String>,
-    pub index_annotations: SortedMap<String, String>,
+    pub args: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
+    pub index_annotations: BTreeMap<String, String>,
     pub platforms: Vec<String>,
     pub no_cache: bool,
     pub no_cache_filter: Vec<String>,
@@ -37,15 +38,15 @@ pub struct BuildOrder {
     pub ulimits: Vec<Ulimit>,
     pub cgroup_parent: Option<String>,
     /// The contents in base64, by ID.
-    pub secrets: SortedMap<String, String>,
+    pub secrets: BTreeMap<String, String>,
     /// The sockets of SSH agents on the daemon's machine, by ID.
-    pub ssh: SortedMap<String, String>,
+    pub ssh: BTreeMap<String, String>,
     /// `network.host`, `security.insecure`, `device`, `device=NAME`.
     pub allow: Vec<String>,
     pub outputs: Vec<OutputOrder>,
     pub tags: Vec<String>,
     /// By registry, in the format of `X-Registry-Auth`.
-    pub auth: SortedMap<String, String>,
+    pub auth: BTreeMap<String, String>,
     /// Whether the client responds to [`BuildLine::Login`]. If so, `auth` is ignored.
     pub answers_logins: bool,
     pub source_date_epoch: Option<i64>,
@@ -92,7 +93,7 @@ pub enum OutputOrder {
 }
 
 /// The response to `POST /hoist/v1/build/contexts`.
-#[derive(Debug, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ContextAnswer {
     pub id: String,
     /// The files to send, as indices of the manifest. If there are none, the context is complete.
@@ -125,7 +126,7 @@ pub enum BuildLine {
 }
 
 /// The body of `POST /hoist/v1/build/{id}/login`.
-#[derive(Debug, Clone, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LoginAnswer {
     /// The credentials in the format of `X-Registry-Auth`; `None` means anonymous access.
@@ -133,7 +134,7 @@ pub struct LoginAnswer {
 }
 
 /// The reason why a build failed, in parts that a client can format.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BuildFailure {
     pub message: String,

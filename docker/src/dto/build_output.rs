@@ -1,7 +1,8 @@
 //! Attributes of outputs that hold an image, as `--output` and BuildKit's clients write them.
 
+use std::collections::BTreeSet;
+
 use hoist_build::{Compression, ImageOutput, Push};
-use hoist_toolbox::SortedSet;
 
 use super::build::OutputOrder;
 
@@ -51,7 +52,7 @@ impl ImageAttributes {
             "name" => {
                 let names = value.split(',').map(str::trim).filter(|name| !name.is_empty());
                 how.names.extend(names.map(str::to_owned));
-                let mut seen = SortedSet::new();
+                let mut seen = BTreeSet::new();
                 how.names.retain(|name| seen.insert(name.clone()));
             }
             "push" => self.push = truth(key, value)?,

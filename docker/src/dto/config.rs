@@ -1,13 +1,14 @@
 //! `ContainerConfig`: the part of a container's settings that does not depend on the host.
 
 pub use hoist_image::HealthConfig;
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 use super::{Empty, endpoint::NetworkingConfig, host_config::HostConfig, is_false, words};
 
 /// `ContainerConfig`, and with the last two fields the body of `POST /containers/create`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Config {
     pub hostname: String,
@@ -16,8 +17,8 @@ pub struct Config {
     pub attach_stdin: bool,
     pub attach_stdout: bool,
     pub attach_stderr: bool,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub exposed_ports: SortedMap<String, Empty>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub exposed_ports: BTreeMap<String, Empty>,
     pub tty: bool,
     pub open_stdin: bool,
     pub stdin_once: bool,
@@ -29,7 +30,7 @@ pub struct Config {
     #[serde(skip_serializing_if = "is_false")]
     pub args_escaped: bool,
     pub image: String,
-    pub volumes: Option<SortedMap<String, Empty>>,
+    pub volumes: Option<BTreeMap<String, Empty>>,
     pub working_dir: String,
     #[serde(deserialize_with = "words")]
     pub entrypoint: Option<Vec<String>>,
@@ -40,7 +41,7 @@ pub struct Config {
     /// Written as `null` up to version 1.51, and omitted after it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_build: Option<Vec<String>>,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stop_signal: String,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,7 +1,8 @@
 //! Containers, their exits, changes and checkpoints.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 use super::{
     config::Config,
@@ -11,7 +12,7 @@ use super::{
     mount::MountPoint,
 };
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Created {
     pub id: String,
@@ -19,7 +20,7 @@ pub struct Created {
 }
 
 /// `ContainerSummary`: an entry of `GET /containers/json`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Summary {
     pub id: String,
@@ -34,7 +35,7 @@ pub struct Summary {
     pub size_rw: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_root_fs: Option<i64>,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     pub state: String,
     pub status: String,
     /// From version 1.52 on.
@@ -58,7 +59,7 @@ pub struct Summary {
 }
 
 /// The response to `GET /hoist/v1/projects/{name}/containers`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct OfProject {
     pub containers: Vec<Summary>,
@@ -66,28 +67,28 @@ pub struct OfProject {
     pub warnings: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SummaryHealth {
     pub status: String,
     pub failing_streak: u32,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SummaryHostConfig {
     pub network_mode: String,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub annotations: SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SummaryNetworks {
-    pub networks: SortedMap<String, EndpointSettings>,
+    pub networks: BTreeMap<String, EndpointSettings>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PortSummary {
     #[serde(rename = "IP", skip_serializing_if = "String::is_empty")]
@@ -101,7 +102,7 @@ pub struct PortSummary {
 }
 
 /// `ContainerInspectResponse`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Inspect {
     pub id: String,
@@ -134,7 +135,7 @@ pub struct Inspect {
     pub network_settings: NetworkSettings,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct State {
     pub status: String,
@@ -153,7 +154,7 @@ pub struct State {
     pub health: Option<Health>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Health {
     pub status: String,
@@ -161,7 +162,7 @@ pub struct Health {
     pub log: Vec<HealthResult>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HealthResult {
     pub start: String,
@@ -170,15 +171,15 @@ pub struct HealthResult {
     pub output: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct GraphDriver {
     pub name: String,
-    pub data: SortedMap<String, String>,
+    pub data: BTreeMap<String, String>,
 }
 
 /// `NetworkSettings`; `legacy` repeats those of the default network.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkSettings {
     #[serde(rename = "SandboxID")]
@@ -187,10 +188,10 @@ pub struct NetworkSettings {
     pub ports: PortMap,
     #[serde(flatten)]
     pub legacy: LegacyNetworkSettings,
-    pub networks: SortedMap<String, EndpointSettings>,
+    pub networks: BTreeMap<String, EndpointSettings>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LegacyNetworkSettings {
     pub bridge: String,
@@ -220,7 +221,7 @@ pub struct LegacyNetworkSettings {
 }
 
 /// The response to `POST /containers/{id}/wait`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Waited {
     pub status_code: i64,
@@ -228,19 +229,19 @@ pub struct Waited {
     pub error: Option<WaitError>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WaitError {
     pub message: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Updated {
     pub warnings: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Top {
     pub titles: Vec<String>,
@@ -248,28 +249,28 @@ pub struct Top {
 }
 
 /// The response to `POST /commit`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Committed {
     pub id: String,
 }
 
 /// An entry of `GET /containers/{id}/checkpoints`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Checkpoint {
     pub name: String,
 }
 
 /// An entry of `GET /containers/{id}/changes`: 0 means modified, 1 added, 2 deleted.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Change {
     pub path: String,
     pub kind: u8,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainersPruned {
     pub containers_deleted: Option<Vec<String>>,
@@ -277,7 +278,7 @@ pub struct ContainersPruned {
 }
 
 /// The contents of the `X-Docker-Container-Path-Stat` header.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PathStat {
     pub name: String,

@@ -1,10 +1,9 @@
 //! The dashboard, which exists only in Hoist's own API.
 
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The body of `POST /hoist/v1/dashboard`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Open {
     /// The port of 127.0.0.1 to listen on; `None` is any free one, or the one that is in use already.
@@ -17,7 +16,7 @@ pub struct Open {
 }
 
 /// The response to it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Opened {
     /// For this machine, an address that signs in one browser once, and expires soon. For other machines, the page that
@@ -28,7 +27,7 @@ pub struct Opened {
 }
 
 /// A person who signs in with a password, from another machine.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct User {
     pub name: String,

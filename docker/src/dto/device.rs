@@ -1,10 +1,9 @@
 //! Devices, which exist only in Hoist's own API.
 
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The response to `GET /hoist/v1/devices`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Devices {
     /// Each device as JSON, of which commands read only the fields that they show.

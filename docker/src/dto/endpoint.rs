@@ -1,12 +1,13 @@
 //! A container's connections to networks, and its ports.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 /// `PortMap`: where ports such as `80/tcp` are published. `null` means that the port is only exposed.
-pub type PortMap = SortedMap<String, Option<Vec<PortBinding>>>;
+pub type PortMap = BTreeMap<String, Option<Vec<PortBinding>>>;
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortBinding {
     pub host_ip: String,
@@ -14,14 +15,14 @@ pub struct PortBinding {
 }
 
 /// `NetworkingConfig`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkingConfig {
-    pub endpoints_config: SortedMap<String, EndpointSettings>,
+    pub endpoints_config: BTreeMap<String, EndpointSettings>,
 }
 
 /// `EndpointSettings`: first what was requested, then the addresses that were assigned.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointSettings {
     #[serde(rename = "IPAMConfig")]
@@ -29,7 +30,7 @@ pub struct EndpointSettings {
     pub links: Option<Vec<String>>,
     pub aliases: Option<Vec<String>>,
     pub mac_address: String,
-    pub driver_opts: Option<SortedMap<String, String>>,
+    pub driver_opts: Option<BTreeMap<String, String>>,
     pub gw_priority: i32,
     #[serde(rename = "NetworkID")]
     pub network_id: String,
@@ -50,7 +51,7 @@ pub struct EndpointSettings {
     pub dns_names: Option<Vec<String>>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointIpamConfig {
     #[serde(rename = "IPv4Address", skip_serializing_if = "String::is_empty")]

@@ -1,12 +1,11 @@
 //! Additional processes in running containers.
 
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::words;
 
 /// The body of `POST /containers/{id}/exec`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ExecBody {
     pub attach_stdin: bool,
@@ -23,14 +22,14 @@ pub struct ExecBody {
     pub working_dir: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ExecCreated {
     pub id: String,
 }
 
 /// The body of `POST /exec/{id}/start`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ExecStart {
     pub detach: bool,
@@ -39,7 +38,7 @@ pub struct ExecStart {
 }
 
 /// The response to `GET /exec/{id}/json`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ExecInspect {
     #[serde(rename = "ID")]
@@ -57,7 +56,7 @@ pub struct ExecInspect {
     pub pid: i32,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessConfig {
     pub tty: bool,

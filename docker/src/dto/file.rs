@@ -1,12 +1,13 @@
 //! Secrets and configs, which have the same shape.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 use super::service::{Driver, Version};
 
 /// `Secret`, `Config`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct File {
     #[serde(rename = "ID")]
@@ -18,11 +19,11 @@ pub struct File {
 }
 
 /// `SecretSpec`, `ConfigSpec`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FileSpec {
     pub name: String,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// In base64. The data of a secret is never returned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
@@ -34,7 +35,7 @@ pub struct FileSpec {
 }
 
 /// The answer of `POST /secrets/create` and `POST /configs/create`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Created {
     #[serde(rename = "ID")]
@@ -42,7 +43,7 @@ pub struct Created {
 }
 
 /// The body of `POST /hoist/v1/secrets/{id}/rotate` and `POST /hoist/v1/configs/{id}/rotate`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Rotate {
     /// Base64.
@@ -50,7 +51,7 @@ pub struct Rotate {
 }
 
 /// The response: the new secret or config, and the services that now use it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Rotated {
     #[serde(rename = "ID")]

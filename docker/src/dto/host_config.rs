@@ -1,13 +1,14 @@
 //! `HostConfig`, with its `Resources`: the part of a container's settings that depends on the host.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 use super::{endpoint::PortMap, mount::Mount};
 
 /// `HostConfig`. It is also the body of an update, of which only the resources and the restart policy are read. `None`
 /// in a list is Docker's `null`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HostConfig {
     pub binds: Option<Vec<String>>,
@@ -21,8 +22,8 @@ pub struct HostConfig {
     pub volume_driver: String,
     pub volumes_from: Option<Vec<String>>,
     pub console_size: (u16, u16),
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub annotations: SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
     pub cap_add: Option<Vec<String>>,
     pub cap_drop: Option<Vec<String>>,
     pub cgroupns_mode: String,
@@ -40,16 +41,16 @@ pub struct HostConfig {
     pub publish_all_ports: bool,
     pub readonly_rootfs: bool,
     pub security_opt: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub storage_opt: SortedMap<String, String>,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub tmpfs: SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub storage_opt: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tmpfs: BTreeMap<String, String>,
     #[serde(rename = "UTSMode")]
     pub uts_mode: String,
     pub userns_mode: String,
     pub shm_size: i64,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub sysctls: SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sysctls: BTreeMap<String, String>,
     pub runtime: String,
     pub isolation: String,
     // `Resources`; not a struct of its own, so that an error can name the field.
@@ -100,36 +101,36 @@ pub struct HostConfig {
     pub init: Option<bool>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LogConfig {
     #[serde(rename = "Type")]
     pub kind: String,
-    pub config: SortedMap<String, String>,
+    pub config: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RestartPolicy {
     pub name: String,
     pub maximum_retry_count: i64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WeightDevice {
     pub path: String,
     pub weight: u16,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ThrottleDevice {
     pub path: String,
     pub rate: u64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceMapping {
     pub path_on_host: String,
@@ -137,7 +138,7 @@ pub struct DeviceMapping {
     pub cgroup_permissions: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceRequest {
     pub driver: String,
@@ -145,10 +146,10 @@ pub struct DeviceRequest {
     #[serde(rename = "DeviceIDs")]
     pub device_ids: Option<Vec<String>>,
     pub capabilities: Option<Vec<Vec<String>>>,
-    pub options: SortedMap<String, String>,
+    pub options: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Ulimit {
     pub name: String,

@@ -1,17 +1,18 @@
 //! Images.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// `ImageSummary`: an entry of `GET /images/json`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Summary {
     pub containers: i64,
     pub created: i64,
     pub id: String,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     pub parent_id: String,
     pub repo_digests: Vec<String>,
     pub repo_tags: Vec<String>,
@@ -27,7 +28,7 @@ pub struct Summary {
 }
 
 /// `ImageManifestSummary`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Manifest {
     #[serde(rename = "ID")]
@@ -46,7 +47,7 @@ pub struct Manifest {
     pub image_data: Option<ManifestImage>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ManifestSize {
     pub content: u64,
@@ -54,7 +55,7 @@ pub struct ManifestSize {
     pub total: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ManifestImage {
     pub platform: hoist_image::Platform,
@@ -64,14 +65,14 @@ pub struct ManifestImage {
     pub size: Unpacked,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Unpacked {
     pub unpacked: u64,
 }
 
 /// `ImageInspect`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Inspect {
     pub id: String,
@@ -109,7 +110,7 @@ pub struct Inspect {
     pub metadata: Metadata,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RootFs {
     #[serde(rename = "Type")]
@@ -117,14 +118,14 @@ pub struct RootFs {
     pub layers: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Metadata {
     pub last_tag_time: String,
 }
 
 /// `DistributionInspect`.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Distribution {
     pub descriptor: hoist_image::Descriptor,
@@ -132,7 +133,7 @@ pub struct Distribution {
 }
 
 /// `ImageSearchResponseItem`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SearchResult {
     pub star_count: i64,
@@ -144,7 +145,7 @@ pub struct SearchResult {
 }
 
 /// `ImageHistoryResponseItem`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct History {
     pub id: String,
@@ -162,7 +163,7 @@ pub enum Removed {
     Deleted(String),
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Pruned {
     pub images_deleted: Option<Vec<Removed>>,
@@ -170,7 +171,7 @@ pub struct Pruned {
 }
 
 /// A line in the response to a pull, push, load or import.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Progress {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -189,7 +190,7 @@ pub struct Progress {
     pub aux: Option<Value>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProgressDetail {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -198,14 +199,14 @@ pub struct ProgressDetail {
     pub total: Option<u64>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ErrorDetail {
     pub message: String,
 }
 
 /// The contents of `X-Registry-Auth`, and the body of `POST /auth`.
-#[derive(Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct AuthConfig {
     pub username: String,

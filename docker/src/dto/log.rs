@@ -1,12 +1,11 @@
 //! Lines found in the logs of containers, which exist only in Hoist's own API.
 
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::is_false;
 
 /// The response to `GET /hoist/v1/logs`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Found {
     /// The newest first.
@@ -21,7 +20,7 @@ pub struct Found {
 }
 
 /// One line of a log.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Line {
     /// RFC 3339.

@@ -1,6 +1,6 @@
 //! The JSON types of the Docker Engine API, with one file per resource.
 //!
-//! All can be serialised and deserialised; [`Answer`](crate::Answer) parses whole responses.
+//! All can be serialised and deserialised; [`parse_response`](crate::parse_response) parses whole responses.
 //!
 //! They are written by hand from the API's description, and write `null` or `[]` or omit a field exactly where Docker
 //! does. Fields that only some versions have are optional, and are set or removed by the handlers.
@@ -27,11 +27,10 @@ pub mod system;
 pub mod task;
 pub mod volume;
 
-use hoist_toolbox::DeserializeFields;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// `{}`, the value in maps that represent sets.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Empty {}
 
 /// Parses a list of strings or a single string, as `Cmd`, `Entrypoint` and `Shell` can be either.

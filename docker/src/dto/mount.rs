@@ -1,12 +1,13 @@
 //! Mounts: the requested ones, and those of existing containers.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 use super::is_false;
 
 /// `Mount`: one entry of `HostConfig.Mounts`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Mount {
     #[serde(rename = "Type")]
@@ -30,7 +31,7 @@ pub struct Mount {
     pub cluster_options: Option<super::Empty>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BindOptions {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -45,36 +46,36 @@ pub struct BindOptions {
     pub read_only_force_recursive: bool,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeOptions {
     #[serde(skip_serializing_if = "is_false")]
     pub no_copy: bool,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub labels: SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub subpath: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub driver_config: Option<DriverConfig>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DriverConfig {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub options: SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ImageOptions {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub subpath: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TmpfsOptions {
     #[serde(skip_serializing_if = "super::is_zero")]
@@ -87,7 +88,7 @@ pub struct TmpfsOptions {
 }
 
 /// `MountPoint`: a mount of an existing container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MountPoint {
     #[serde(rename = "Type")]

@@ -1,12 +1,13 @@
 //! Networks.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 use super::endpoint::EndpointSettings;
 
 /// `Network`, as listed and inspected.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Network {
     pub name: String,
@@ -27,30 +28,30 @@ pub struct Network {
     pub config_from: ConfigFrom,
     pub config_only: bool,
     /// Empty in lists.
-    pub containers: SortedMap<String, NetworkContainer>,
-    pub options: SortedMap<String, String>,
-    pub labels: SortedMap<String, String>,
+    pub containers: BTreeMap<String, NetworkContainer>,
+    pub options: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
 }
 
 fn always() -> bool {
     true
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConfigFrom {
     pub network: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Ipam {
     pub driver: String,
-    pub options: Option<SortedMap<String, String>>,
+    pub options: Option<BTreeMap<String, String>>,
     pub config: Vec<IpamConfig>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IpamConfig {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -59,11 +60,11 @@ pub struct IpamConfig {
     pub ip_range: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub gateway: String,
-    #[serde(rename = "AuxiliaryAddresses", skip_serializing_if = "SortedMap::is_empty")]
-    pub auxiliary: SortedMap<String, String>,
+    #[serde(rename = "AuxiliaryAddresses", skip_serializing_if = "BTreeMap::is_empty")]
+    pub auxiliary: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkContainer {
     pub name: String,
@@ -77,7 +78,7 @@ pub struct NetworkContainer {
 }
 
 /// The body of `POST /networks/create`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Create {
     pub name: String,
@@ -95,11 +96,11 @@ pub struct Create {
     pub enable_ipv4: Option<bool>,
     #[serde(rename = "EnableIPv6")]
     pub enable_ipv6: Option<bool>,
-    pub options: SortedMap<String, String>,
-    pub labels: SortedMap<String, String>,
+    pub options: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Created {
     pub id: String,
@@ -107,7 +108,7 @@ pub struct Created {
 }
 
 /// The body of `POST /networks/{id}/connect`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Connect {
     pub container: String,
@@ -115,14 +116,14 @@ pub struct Connect {
 }
 
 /// The body of `POST /networks/{id}/disconnect`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Disconnect {
     pub container: String,
     pub force: bool,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Pruned {
     pub networks_deleted: Option<Vec<String>>,

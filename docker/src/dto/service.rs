@@ -1,18 +1,19 @@
 //! Services: `Service`, `ServiceSpec` and what they are made of. Durations are nanoseconds.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Empty, config::HealthConfig, host_config::Ulimit, is_false, is_zero, mount::Mount};
 
 /// `ObjectVersion`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Version {
     pub index: u64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Service {
     #[serde(rename = "ID")]
@@ -34,7 +35,7 @@ pub struct Service {
     pub job_status: Option<JobStatus>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceStatus {
     pub running_tasks: u64,
@@ -42,7 +43,7 @@ pub struct ServiceStatus {
     pub completed_tasks: u64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct JobStatus {
     pub job_iteration: Version,
@@ -50,7 +51,7 @@ pub struct JobStatus {
     pub last_execution: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UpdateStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -63,12 +64,12 @@ pub struct UpdateStatus {
     pub message: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     pub task_template: TaskSpec,
     pub mode: Mode,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -82,7 +83,7 @@ pub struct ServiceSpec {
     pub endpoint_spec: Option<EndpointSpec>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Mode {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -95,14 +96,14 @@ pub struct Mode {
     pub global_job: Option<Empty>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Replicated {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u64>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ReplicatedJob {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,7 +112,7 @@ pub struct ReplicatedJob {
     pub total_completions: Option<u64>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UpdateConfig {
     pub parallelism: u64,
@@ -125,7 +126,7 @@ pub struct UpdateConfig {
     pub order: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -134,7 +135,7 @@ pub struct EndpointSpec {
     pub ports: Vec<PortConfig>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortConfig {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -154,7 +155,7 @@ fn is_no_port(port: &u16) -> bool {
     *port == 0
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Endpoint {
     pub spec: EndpointSpec,
@@ -164,7 +165,7 @@ pub struct Endpoint {
     pub virtual_ips: Vec<VirtualIp>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VirtualIp {
     #[serde(rename = "NetworkID")]
@@ -172,7 +173,7 @@ pub struct VirtualIp {
     pub addr: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -197,25 +198,25 @@ pub struct TaskSpec {
 }
 
 /// `NetworkAttachmentConfig`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkTarget {
     pub target: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub driver_opts: SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub driver_opts: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Driver {
     pub name: String,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub options: SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RestartPolicy {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -228,7 +229,7 @@ pub struct RestartPolicy {
     pub window: Option<i64>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Placement {
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -246,20 +247,20 @@ fn is_none(number: &u64) -> bool {
     *number == 0
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Preference {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<Spread>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Spread {
     pub spread_descriptor: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Platform {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -269,7 +270,7 @@ pub struct Platform {
 }
 
 /// `Resources` of a task.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Resources {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -282,7 +283,7 @@ pub struct Resources {
     pub memory_swappiness: Option<i64>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Limit {
     #[serde(rename = "NanoCPUs", skip_serializing_if = "is_zero")]
@@ -293,7 +294,7 @@ pub struct Limit {
     pub pids: i64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Reservation {
     #[serde(rename = "NanoCPUs", skip_serializing_if = "is_zero")]
@@ -304,7 +305,7 @@ pub struct Reservation {
     pub generic_resources: Vec<GenericResource>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct GenericResource {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -313,14 +314,14 @@ pub struct GenericResource {
     pub discrete_resource_spec: Option<DiscreteResource>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NamedResource {
     pub kind: String,
     pub value: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DiscreteResource {
     pub kind: String,
@@ -333,8 +334,8 @@ pub struct DiscreteResource {
 pub struct ContainerSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub image: String,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub labels: SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -378,8 +379,8 @@ pub struct ContainerSpec {
     pub configs: Vec<ConfigReference>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub isolation: String,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub sysctls: SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sysctls: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub capability_add: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -390,7 +391,7 @@ pub struct ContainerSpec {
     pub oom_score_adj: i64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DnsConfig {
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -401,7 +402,7 @@ pub struct DnsConfig {
     pub options: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Privileges {
     pub credential_spec: Option<serde_json::Value>,
@@ -415,7 +416,7 @@ pub struct Privileges {
     pub no_new_privileges: bool,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SelinuxContext {
     pub disable: bool,
@@ -426,7 +427,7 @@ pub struct SelinuxContext {
     pub level: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Seccomp {
     pub mode: String,
@@ -435,14 +436,14 @@ pub struct Seccomp {
     pub profile: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AppArmor {
     pub mode: String,
 }
 
 /// A secret's or config's file in the container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FileTarget {
     pub name: String,
@@ -453,7 +454,7 @@ pub struct FileTarget {
     pub mode: u32,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SecretReference {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -463,7 +464,7 @@ pub struct SecretReference {
     pub secret_name: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConfigReference {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -476,7 +477,7 @@ pub struct ConfigReference {
 }
 
 /// The answer of `POST /services/create`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Created {
     #[serde(rename = "ID")]
@@ -486,7 +487,7 @@ pub struct Created {
 }
 
 /// The answer of `POST /services/{id}/update`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Updated {
     pub warnings: Option<Vec<String>>,

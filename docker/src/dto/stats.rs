@@ -1,9 +1,10 @@
 //! `ContainerStatsResponse`: the resource usage of a container.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stats {
     pub id: String,
@@ -19,15 +20,15 @@ pub struct Stats {
     pub precpu_stats: Cpu,
     pub memory_stats: Memory,
     pub blkio_stats: Blkio,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub networks: SortedMap<String, Network>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub networks: BTreeMap<String, Network>,
     pub storage_stats: super::Empty,
     /// Hoist's addition to Docker's API: the usage of the container's devices.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hoist_devices: Vec<hoist_proto::spec::DeviceFigures>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pids {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -36,7 +37,7 @@ pub struct Pids {
     pub limit: Option<u64>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cpu {
     pub cpu_usage: CpuUsage,
@@ -47,7 +48,7 @@ pub struct Cpu {
     pub throttling_data: Throttling,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CpuUsage {
     pub total_usage: u64,
@@ -57,7 +58,7 @@ pub struct CpuUsage {
     pub usage_in_usermode: u64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Throttling {
     pub periods: u64,
@@ -65,22 +66,22 @@ pub struct Throttling {
     pub throttled_time: u64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Memory {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_usage: Option<u64>,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub stats: SortedMap<String, u64>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stats: BTreeMap<String, u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failcnt: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Blkio {
     pub io_service_bytes_recursive: Option<Vec<BlkioEntry>>,
@@ -93,7 +94,7 @@ pub struct Blkio {
     pub sectors_recursive: Option<Vec<BlkioEntry>>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BlkioEntry {
     pub major: u64,
@@ -102,7 +103,7 @@ pub struct BlkioEntry {
     pub value: u64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Network {
     pub rx_bytes: u64,

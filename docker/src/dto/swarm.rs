@@ -1,12 +1,14 @@
 //! The cluster and its nodes, as Docker's API reads them.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
 
 /// The header with the key that encrypts a snapshot. It is sent only over the socket, or between nodes.
 pub const SNAPSHOT_KEY: &str = "hoist-snapshot-key";
 
 /// `POST /swarm/init`
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Init {
     pub listen_addr: String,
@@ -22,7 +24,7 @@ pub struct Init {
 }
 
 /// `POST /swarm/join`
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Join {
     pub listen_addr: String,
@@ -34,17 +36,17 @@ pub struct Join {
 }
 
 /// `POST /swarm/unlock`
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Unlock {
     pub unlock_key: String,
 }
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SwarmSpec {
     pub name: String,
-    pub labels: Option<SortedMap<String, String>>,
+    pub labels: Option<BTreeMap<String, String>>,
     pub orchestration: Option<Orchestration>,
     pub raft: Option<Raft>,
     pub dispatcher: Option<Dispatcher>,
@@ -54,13 +56,13 @@ pub struct SwarmSpec {
     pub task_defaults: Option<TaskDefaults>,
 }
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Orchestration {
     pub task_history_retention_limit: Option<i64>,
 }
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Raft {
     pub snapshot_interval: Option<u64>,
@@ -70,14 +72,14 @@ pub struct Raft {
     pub heartbeat_tick: i64,
 }
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Dispatcher {
     /// Nanoseconds.
     pub heartbeat_period: Option<i64>,
 }
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CaConfig {
     /// Nanoseconds.
@@ -91,24 +93,24 @@ pub struct CaConfig {
     pub force_rotate: u64,
 }
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EncryptionConfig {
     pub auto_lock_managers: bool,
 }
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskDefaults {
     pub log_driver: Option<serde_json::Value>,
 }
 
 /// `POST /nodes/{id}/update`
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeSpec {
     pub name: String,
-    pub labels: Option<SortedMap<String, String>>,
+    pub labels: Option<BTreeMap<String, String>>,
     pub role: String,
     pub availability: String,
 }

@@ -1,12 +1,13 @@
 //! The daemon itself: version, info, events, disk usage.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::{container, image, volume};
 
 /// `SystemVersion`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Version {
     pub platform: PlatformName,
@@ -23,22 +24,22 @@ pub struct Version {
     pub build_time: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PlatformName {
     pub name: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Component {
     pub name: String,
     pub version: String,
-    pub details: SortedMap<String, String>,
+    pub details: BTreeMap<String, String>,
 }
 
 /// `SystemInfo`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Info {
     #[serde(rename = "ID")]
@@ -99,7 +100,7 @@ pub struct Info {
     pub labels: Vec<String>,
     pub experimental_build: bool,
     pub server_version: String,
-    pub runtimes: SortedMap<String, RuntimeInfo>,
+    pub runtimes: BTreeMap<String, RuntimeInfo>,
     pub default_runtime: String,
     pub swarm: Swarm,
     pub live_restore_enabled: bool,
@@ -122,7 +123,7 @@ pub struct Info {
 }
 
 /// A device, with the name that requests use for it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DiscoveredDevice {
     pub source: String,
@@ -130,7 +131,7 @@ pub struct DiscoveredDevice {
     pub id: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Plugins {
     pub volume: Vec<String>,
@@ -139,16 +140,16 @@ pub struct Plugins {
     pub log: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RegistryConfig {
     #[serde(rename = "InsecureRegistryCIDRs")]
     pub insecure_registry_cidrs: Vec<String>,
-    pub index_configs: SortedMap<String, IndexInfo>,
+    pub index_configs: BTreeMap<String, IndexInfo>,
     pub mirrors: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IndexInfo {
     pub name: String,
@@ -157,7 +158,7 @@ pub struct IndexInfo {
     pub official: bool,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RuntimeInfo {
     pub path: String,
@@ -165,7 +166,7 @@ pub struct RuntimeInfo {
     pub args: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Swarm {
     #[serde(rename = "NodeID")]
@@ -186,14 +187,14 @@ pub struct Swarm {
     pub log: Option<LogEnd>,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LogEnd {
     pub term: u64,
     pub index: u64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RemoteManager {
     #[serde(rename = "NodeID")]
@@ -206,14 +207,14 @@ fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Commit {
     #[serde(rename = "ID")]
     pub id: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AddressPool {
     #[serde(rename = "Base")]
@@ -222,7 +223,7 @@ pub struct AddressPool {
     pub size: u8,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Firewall {
     #[serde(rename = "Driver")]
@@ -230,7 +231,7 @@ pub struct Firewall {
 }
 
 /// `EventMessage`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Event {
     /// Up to version 1.51, like the next two fields.
@@ -252,17 +253,17 @@ pub struct Event {
     pub time_nano: i64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Actor {
     #[serde(rename = "ID")]
     pub id: String,
     #[serde(rename = "Attributes")]
-    pub attributes: SortedMap<String, String>,
+    pub attributes: BTreeMap<String, String>,
 }
 
 /// `GET /system/df`: lists up to version 1.52, and totals from that version on.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DiskUsage {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -286,7 +287,7 @@ pub struct DiskUsage {
 }
 
 /// A cached result of builds.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BuildCache {
     #[serde(rename = "ID")]
@@ -317,7 +318,7 @@ pub struct Usage<T> {
 }
 
 /// The response to `POST /auth`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuthResponse {
     pub status: String,

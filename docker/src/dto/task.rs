@@ -1,11 +1,12 @@
 //! Tasks.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 use super::service::{PortConfig, TaskSpec, Version};
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Task {
     #[serde(rename = "ID")]
@@ -15,7 +16,7 @@ pub struct Task {
     pub updated_at: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     pub spec: TaskSpec,
     #[serde(rename = "ServiceID", skip_serializing_if = "String::is_empty")]
     pub service_id: String,
@@ -39,7 +40,7 @@ fn is_global(slot: &u32) -> bool {
     *slot == 0
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskStatus {
     pub timestamp: String,
@@ -53,7 +54,7 @@ pub struct TaskStatus {
     pub port_status: PortStatus,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerStatus {
     #[serde(rename = "ContainerID")]
@@ -63,7 +64,7 @@ pub struct ContainerStatus {
     pub exit_code: i32,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -1,32 +1,33 @@
 //! Volumes.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 /// `Volume`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Volume {
     pub created_at: String,
     pub driver: String,
-    pub labels: Option<SortedMap<String, String>>,
+    pub labels: Option<BTreeMap<String, String>>,
     pub mountpoint: String,
     pub name: String,
-    pub options: Option<SortedMap<String, String>>,
+    pub options: Option<BTreeMap<String, String>>,
     pub scope: String,
     /// Only in reports on disk usage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage_data: Option<UsageData>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UsageData {
     pub ref_count: i64,
     pub size: i64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeList {
     pub volumes: Vec<Volume>,
@@ -34,17 +35,17 @@ pub struct VolumeList {
 }
 
 /// The body of `POST /volumes/create`.
-#[derive(Debug, Clone, Default, PartialEq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Create {
     pub name: String,
     pub driver: String,
-    pub driver_opts: SortedMap<String, String>,
-    pub labels: SortedMap<String, String>,
+    pub driver_opts: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     pub cluster_volume_spec: Option<serde_json::Value>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Pruned {
     pub volumes_deleted: Option<Vec<String>>,

@@ -3,7 +3,6 @@
 use std::{str::FromStr, time::Duration};
 
 use hoist_proto::spec::{ContainerSpec, Healthcheck, NetworkMode, Noted};
-use hoist_toolbox::Collect;
 
 use super::{host, mounts, networks, ports};
 use crate::{
@@ -36,7 +35,7 @@ pub fn container(query: Query<'_>, mut body: Config, version: ApiVersion) -> Res
     }
     let networking = body.networking_config.take().unwrap_or_default();
     if version < ApiVersion(1, 44) && networking.endpoints_config.len() > 1 {
-        let names: Vec<&str> = networking.endpoints_config.keys().map(String::as_str).collect_vec();
+        let names: Vec<&str> = networking.endpoints_config.keys().map(String::as_str).collect();
         return Err(Refusal::new(format!(
             "Container cannot be created with multiple network endpoints: {} (API version 1.44 and newer can)",
             names.join(", ")

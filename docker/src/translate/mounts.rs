@@ -1,7 +1,6 @@
 //! `Binds`, `Mounts`, `Tmpfs` and `Volumes`.
 
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind};
-use hoist_toolbox::Collect;
 
 use super::create::text;
 use crate::{
@@ -33,7 +32,7 @@ pub fn apply(
         add(spec, mount_object(mount)?)?;
     }
     for (target, options) in &host.tmpfs {
-        let tmpfs_options = options.split(',').filter(|option| !option.is_empty()).map(str::to_owned).collect_vec();
+        let tmpfs_options = options.split(',').filter(|option| !option.is_empty()).map(str::to_owned).collect();
         let target = absolute(target, target)?;
         add(spec, Mount { kind: MountKind::Tmpfs, target, tmpfs_options, ..Mount::default() })?;
     }
@@ -65,7 +64,7 @@ fn add(spec: &mut ContainerSpec, mount: Mount) -> Result<(), Refusal> {
 /// `/host/path:/target[:options]`, `name:/target[:options]` or `/target`.
 fn bind_text(text: &str) -> Result<Mount, Refusal> {
     let refuse = |why: &str| Refusal::new(format!("invalid volume specification: '{text}': {why}"));
-    let parts: Vec<&str> = text.split(':').collect_vec();
+    let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts.as_slice() {
         [target] => ("", *target, ""),
         [source, target] => (*source, *target, ""),
@@ -166,7 +165,7 @@ pub fn mount_object(asked: &dto::Mount) -> Result<Mount, Refusal> {
             .filter(|mode| *mode <= 0o7777)
             .map(|mode| Some(mode).filter(|mode| *mode > 0))
             .ok_or_else(|| refuse(format!("mode {:o} is none", options.mode)))?;
-        mount.tmpfs_options = options.options.iter().map(|pair| pair.join("=")).collect_vec();
+        mount.tmpfs_options = options.options.iter().map(|pair| pair.join("=")).collect();
     }
     Ok(mount)
 }

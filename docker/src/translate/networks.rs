@@ -1,7 +1,6 @@
 //! `NetworkMode` and `NetworkingConfig`.
 
 use hoist_proto::spec::{ContainerSpec, NetworkAttachment, NetworkMode};
-use hoist_toolbox::Collect;
 
 use super::create::{parsed, text};
 use crate::{
@@ -120,7 +119,7 @@ pub fn endpoint(network: &str, settings: EndpointSettings) -> Result<NetworkAtta
             .link_local_ips
             .iter()
             .map(|text| parsed("link-local address", text, "an IP address"))
-            .try_collect_vec()?,
+            .collect::<Result<_, _>>()?,
         mac: text(settings.mac_address),
         interface_name: driver_options.remove(INTERFACE),
         driver_options,

@@ -1,7 +1,6 @@
 //! Limits, devices, and restart policies.
 
 use hoist_proto::spec::{DeviceMapping, DeviceRequest, Resources, RestartPolicy, Ulimit};
-use hoist_toolbox::Collect;
 
 use super::create::text;
 use crate::{
@@ -17,7 +16,7 @@ pub fn limits(host: &mut HostConfig, version: ApiVersion) -> Result<Resources, R
     check(host, version)?;
     let positive = |value: i64| (value > 0).then(|| value.unsigned_abs());
     let throttle = |list: Option<Vec<dto::ThrottleDevice>>| {
-        list.unwrap_or_default().into_iter().map(|device| (device.path, device.rate)).collect_vec()
+        list.unwrap_or_default().into_iter().map(|device| (device.path, device.rate)).collect()
     };
     Ok(Resources {
         nano_cpus: positive(host.nano_cpus),
@@ -41,15 +40,15 @@ pub fn limits(host: &mut HostConfig, version: ApiVersion) -> Result<Resources, R
             .unwrap_or_default()
             .into_iter()
             .map(|device| (device.path, device.weight))
-            .collect_vec(),
+            .collect(),
         device_read_bps: throttle(host.blkio_device_read_bps.take()),
         device_write_bps: throttle(host.blkio_device_write_bps.take()),
         device_read_iops: throttle(host.blkio_device_read_iops.take()),
         device_write_iops: throttle(host.blkio_device_write_iops.take()),
         cgroup_parent: text(std::mem::take(&mut host.cgroup_parent)),
-        devices: host.devices.take().unwrap_or_default().into_iter().map(device).try_collect_vec()?,
+        devices: host.devices.take().unwrap_or_default().into_iter().map(device).collect::<Result<_, _>>()?,
         device_cgroup_rules: host.device_cgroup_rules.take().unwrap_or_default(),
-        device_requests: host.device_requests.take().unwrap_or_default().into_iter().map(request).collect_vec(),
+        device_requests: host.device_requests.take().unwrap_or_default().into_iter().map(request).collect(),
         reserved_nano_cpus: None,
         reserved_memory: None,
         reserved_generic: Default::default(),
@@ -168,7 +167,7 @@ pub fn ulimits(list: Vec<dto::Ulimit>) -> Result<Vec<Ulimit>, Refusal> {
             }
             Ok(Ulimit { name: limit.name, soft: limit.soft, hard: limit.hard })
         })
-        .try_collect_vec()
+        .collect()
 }
 
 /// Whether a container is started again after it has ended.

@@ -1,8 +1,6 @@
 //! The nodes with their free resources, and an index that quickly finds the most suitable node.
 
-use std::sync::Arc;
-
-use hoist_toolbox::SortedSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{Machine, Placement, Room, Shape, Spread, Want};
 
@@ -21,7 +19,7 @@ pub struct Node {
 }
 
 /// Nodes sorted by the free amount of one resource.
-type Index = Vec<SortedSet<usize>>;
+type Index = Vec<BTreeSet<usize>>;
 
 /// Nodes with more free devices than this are treated as equal when they are sorted.
 const MANY: usize = 1024;
@@ -105,7 +103,7 @@ impl Lab {
         most.map_or(Leading { index: 0, count: 0 }, |want| Leading { index: want + 1, count: count(want) })
     }
 
-    fn buckets(&self, leading: Leading) -> &[SortedSet<usize>] {
+    fn buckets(&self, leading: Leading) -> &[BTreeSet<usize>] {
         self.indexes.get(leading.index).and_then(Option::as_ref).map_or(&[], Vec::as_slice)
     }
 
@@ -194,7 +192,7 @@ impl Lab {
 fn put(index: Option<&mut Index>, bucket: usize, place: usize) {
     let Some(buckets) = index else { return };
     if buckets.len() <= bucket {
-        buckets.resize(bucket + 1, SortedSet::new());
+        buckets.resize(bucket + 1, BTreeSet::new());
     }
     buckets[bucket].insert(place);
 }

@@ -5,10 +5,8 @@
 
 use std::{
     cmp::{Ordering, Reverse},
-    collections::{BinaryHeap, HashMap, VecDeque},
+    collections::{BTreeMap, BinaryHeap, HashMap, VecDeque},
 };
-
-use hoist_toolbox::SortedMap;
 
 use crate::{Account, Lab, Millis, Policy, Shape, Usages, Waiting};
 
@@ -71,7 +69,7 @@ pub(crate) fn order<I>(
     now: Millis,
     policy: &Policy,
 ) -> Vec<usize> {
-    let mut levels: SortedMap<Reverse<i32>, Vec<usize>> = SortedMap::new();
+    let mut levels: BTreeMap<Reverse<i32>, Vec<usize>> = BTreeMap::new();
     for (place, job) in waiting.iter().enumerate() {
         levels.entry(Reverse(aged(job, now, policy))).or_default().push(place);
     }
@@ -101,7 +99,7 @@ fn take_turns<I>(
     for place in places {
         by_account.entry(&waiting[*place].account).or_default().push_back(*place);
     }
-    let mut groups: SortedMap<Option<&String>, SortedMap<&Account, VecDeque<usize>>> = SortedMap::new();
+    let mut groups: BTreeMap<Option<&String>, BTreeMap<&Account, VecDeque<usize>>> = BTreeMap::new();
     for (account, jobs) in by_account {
         groups.entry(account.project.as_ref()).or_default().insert(account, jobs);
     }

@@ -1,12 +1,10 @@
 //! One pass of the queue: which jobs start and where, which are preempted, and why the others wait.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     fmt,
     hash::Hash,
 };
-
-use hoist_toolbox::SortedMap;
 
 use crate::{
     Account, Booking, Lab, Millis, NEVER, Partition, Placement, Policy, Preemption, Quotas, Running, Shape, Usages,
@@ -122,7 +120,7 @@ struct Pass<'a, I> {
     devices: Vec<f64>,
     ledger: Ledger<'a>,
     arrays: HashMap<&'a I, u32>,
-    lines: SortedMap<usize, Line<I>>,
+    lines: BTreeMap<usize, Line<I>>,
     started: Vec<Started>,
     /// Groups that did not fit. They cannot fit later in the pass either, as the free resources only decrease.
     failed: HashSet<(Group<'a>, usize)>,
@@ -150,7 +148,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> Pass<'a, I> {
             devices,
             ledger,
             arrays,
-            lines: SortedMap::new(),
+            lines: BTreeMap::new(),
             started: Vec::new(),
             failed: HashSet::new(),
             hopeless: HashMap::new(),
@@ -181,7 +179,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> Pass<'a, I> {
     /// Predicts the starts of the jobs behind the first one. `waits` are the jobs of the plan's entries.
     fn forecast(&mut self, waits: &[&'a Waiting<I>]) {
         let input = self.input;
-        let mut lines: SortedMap<usize, Vec<InLine<'_>>> = SortedMap::new();
+        let mut lines: BTreeMap<usize, Vec<InLine<'_>>> = BTreeMap::new();
         for (stay, job) in waits.iter().enumerate() {
             let answer = &self.out.stays[stay];
             let in_line = match &answer.reason {

@@ -1,8 +1,6 @@
 //! Finds nodes for a job: those where it leaves the smallest gaps, without delaying jobs ahead of it.
 
-use std::borrow::Cow;
-
-use hoist_toolbox::SortedMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use crate::{Account, Amount, Booking, Lab, Millis, Placement, Room, Shape, Spread, lab::Leading};
 
@@ -10,7 +8,7 @@ use crate::{Account, Amount, Booking, Lab, Millis, Placement, Room, Shape, Sprea
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Hold {
     pub(crate) from: Millis,
-    pub(crate) spare: SortedMap<usize, Room>,
+    pub(crate) spare: BTreeMap<usize, Room>,
 }
 
 /// The restrictions for a job.

@@ -1,6 +1,6 @@
 //! Limits what an account can use at once.
 
-use hoist_toolbox::SortedMap;
+use std::collections::BTreeMap;
 
 use crate::{Account, Lab, Shape, Usage};
 
@@ -18,11 +18,11 @@ pub struct Quota {
 /// All limits, and the usage that counts towards them.
 #[derive(Debug, Clone, Default)]
 pub struct Quotas {
-    pub users: SortedMap<String, Quota>,
-    pub projects: SortedMap<String, Quota>,
+    pub users: BTreeMap<String, Quota>,
+    pub projects: BTreeMap<String, Quota>,
     /// The device hours used, by user and by project.
-    pub user_hours: SortedMap<String, f64>,
-    pub project_hours: SortedMap<String, f64>,
+    pub user_hours: BTreeMap<String, f64>,
+    pub project_hours: BTreeMap<String, f64>,
 }
 
 /// The tolerance for rounding errors when parts of devices are added.
@@ -42,13 +42,13 @@ struct Held {
 /// The current usage during a pass.
 pub(crate) struct Ledger<'a> {
     quotas: &'a Quotas,
-    users: SortedMap<String, Held>,
-    projects: SortedMap<String, Held>,
+    users: BTreeMap<String, Held>,
+    projects: BTreeMap<String, Held>,
 }
 
 impl<'a> Ledger<'a> {
     pub(crate) fn new(quotas: &'a Quotas) -> Self {
-        Self { quotas, users: SortedMap::new(), projects: SortedMap::new() }
+        Self { quotas, users: BTreeMap::new(), projects: BTreeMap::new() }
     }
 
     /// Returns whether any limit applies to the account.

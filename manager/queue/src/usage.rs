@@ -1,19 +1,20 @@
 //! The past usage of accounts. It counts less over time: half as much after each half-life.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 use crate::Millis;
 
 /// The user and the project that a job belongs to.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Account {
     pub user: String,
     pub project: Option<String>,
 }
 
 /// A usage that counts less over time.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Usage {
     /// In device milliseconds, as of `at`. Jobs without devices count their processors, with a lower weight.
     pub amount: f64,
@@ -40,10 +41,10 @@ impl Usage {
 /// The current usage of each account in device milliseconds, and its share of the resources.
 #[derive(Debug, Clone, Default)]
 pub struct Usages {
-    users: SortedMap<Account, f64>,
-    projects: SortedMap<Option<String>, f64>,
-    user_shares: SortedMap<String, u32>,
-    project_shares: SortedMap<String, u32>,
+    users: BTreeMap<Account, f64>,
+    projects: BTreeMap<Option<String>, f64>,
+    user_shares: BTreeMap<String, u32>,
+    project_shares: BTreeMap<String, u32>,
 }
 
 impl Usages {

@@ -1,11 +1,11 @@
 //! A disk in memory, to test how a log survives a power cut.
 
 use std::{
+    collections::BTreeSet,
     io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use hoist_toolbox::SortedSet;
 use redb::StorageBackend;
 
 const SECTOR: usize = 512;
@@ -22,7 +22,7 @@ struct State {
     now: Vec<u8>,
     synced: Vec<u8>,
     /// Sectors that were written since the last sync.
-    dirty: SortedSet<usize>,
+    dirty: BTreeSet<usize>,
     full: bool,
     forgets: bool,
     /// How many more writes and syncs succeed, if there is a limit.

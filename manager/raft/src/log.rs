@@ -11,11 +11,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use hoist_toolbox::Room;
 use hoist_toolbox::json;
-use hoist_toolbox::{DeserializeFields, Room};
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{Begin, Disk, LogError, seal::Seal};
 
@@ -55,14 +55,14 @@ pub struct Log {
 }
 
 /// An entry's place in the log.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub(crate) index: u64,
     pub(crate) term: u64,
 }
 
 /// The manager that this log belongs to, and the place where the log begins.
-#[derive(Debug, Clone, Copy, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Identity {
     format: u32,
     /// This manager's raft id.

@@ -3,10 +3,12 @@
 //! A `Ready` is handled in the order that raft requires: send the messages that may go out at once, take in a snapshot,
 //! apply what is committed, make the rest durable, and send the messages that had to wait for that.
 
-use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::{
+    collections::BTreeMap,
+    sync::mpsc::{Receiver, TryRecvError, channel},
+};
 
 use hoist_store::{Change, ProposeError, Store, Tables, decode_changes, encode_changes, encode_snapshot};
-use hoist_toolbox::{Collect, Order, SortedMap};
 use protobuf::Message as _;
 use raft::{
     GetEntriesContext, RawNode, StateRole,
@@ -43,7 +45,7 @@ pub(crate) type Waiter = oneshot::Sender<Result<u64, ProposeError>>;
 pub(crate) struct Node {
     raw: RawNode<Log>,
     store: Store,
-    waiting: SortedMap<u64, Waiter>,
+    waiting: BTreeMap<u64, Waiter>,
     reads: Reads,
     /// Whether the membership has changed since the last snapshot. A manager that joins only accepts a snapshot that
     /// includes it.
@@ -56,7 +58,7 @@ pub(crate) struct Node {
     ticks: u64,
     /// The tick at which each manager was last heard. Raft itself forgets this at each check of the quorum, until the
     /// next response arrives.
-    heard: SortedMap<u64, u64>,
+    heard: BTreeMap<u64, u64>,
     /// The tick at which this manager began to lead; `None` while it does not lead.
     led_since: Option<u64>,
 }
@@ -96,14 +98,14 @@ impl Node {
         let mut node = Self {
             raw,
             store,
-            waiting: SortedMap::new(),
+            waiting: BTreeMap::new(),
             reads: Reads::new(),
             joined: false,
             compacting: None,
             next_proposal: 1,
             simulated,
             ticks: 0,
-            heard: SortedMap::new(),
+            heard: BTreeMap::new(),
             led_since: None,
         };
         if node.is_sole_voter() {
@@ -236,8 +238,8 @@ impl Node {
         let conf = &self.raw.store().conf;
         let last = raft.raft_log.committed;
         let voters = conf.voters.iter().chain(&conf.voters_outgoing).map(|id| (*id, true));
-        let mut all: Vec<(u64, bool)> = voters.chain(conf.learners.iter().map(|id| (*id, false))).collect_vec();
-        all.order();
+        let mut all: Vec<(u64, bool)> = voters.chain(conf.learners.iter().map(|id| (*id, false))).collect();
+        all.sort();
         all.dedup_by_key(|(id, _)| *id);
         all.into_iter()
             .map(|(id, voter)| {
@@ -251,7 +253,7 @@ impl Node {
                     behind: if me { 0 } else { progress.map_or(u64::MAX, |p| last.saturating_sub(p.matched)) },
                 }
             })
-            .collect_vec()
+            .collect()
     }
 
     /// Whether a manager responds. A voter that has yet to respond to a new leader counts from the tick in `doubt`.
@@ -490,7 +492,7 @@ fn force_alone(log: &mut Log, store: &Store) -> Result<(), StartError> {
     if last == 0 {
         return Err(StartError::Empty);
     }
-    let entries: Vec<Entry> = log.entries.iter().filter(|entry| entry.index > store.index()).cloned().collect_vec();
+    let entries: Vec<Entry> = log.entries.iter().filter(|entry| entry.index > store.index()).cloned().collect();
     for entry in entries {
         let is_write = entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty();
         let changes = if is_write { decode_changes(&entry.data, store.spoken())? } else { Vec::new() };

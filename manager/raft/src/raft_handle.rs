@@ -11,7 +11,6 @@ use std::{
 };
 
 use hoist_store::{Change, Proposal, ProposeError, Proposer, Store};
-use hoist_toolbox::{Collect, task};
 use raft::{
     SnapshotStatus,
     eraftpb::{ConfChangeV2, Message},
@@ -223,7 +222,7 @@ impl Raft {
         let _ = self.send(Request::Stop);
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread
-            && task::spawn_blocking(move || thread.join()).await.is_ok_and(|joined| joined.is_err())
+            && tokio::task::spawn_blocking(move || thread.join()).await.is_ok_and(|joined| joined.is_err())
         {
             tracing::error!("the raft thread panicked");
         }
@@ -324,7 +323,7 @@ impl Driver {
     /// Handles the requests that are waiting, and what follows from them; returns false after a request to stop.
     fn turn(&mut self, first: Option<Request>, requests: &Receiver<Request>, tick: bool) -> bool {
         let mut stopping = false;
-        let mut batch: Vec<Request> = first.into_iter().collect_vec();
+        let mut batch: Vec<Request> = first.into_iter().collect();
         while batch.len() < BATCH {
             match requests.try_recv() {
                 Ok(request) => batch.push(request),

@@ -5,9 +5,10 @@
 //! on Raft). A question or its answer may be lost, with a message or with a leader, so it is repeated until there is an
 //! answer or nobody waits any longer.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::id;
 use hoist_store::ProposeError;
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::node::Waiter;
 
@@ -22,14 +23,14 @@ pub(crate) struct Reads {
     life: u64,
     next: u64,
     /// Reads that wait for the leader's answer, with the tick at which it was last asked.
-    asked: SortedMap<u64, (u64, Waiter)>,
+    asked: BTreeMap<u64, (u64, Waiter)>,
     /// Reads that wait until this index has been applied.
     behind: Vec<(u64, Waiter)>,
 }
 
 impl Reads {
     pub(crate) fn new() -> Self {
-        Self { life: id::number(), next: 0, asked: SortedMap::new(), behind: Vec::new() }
+        Self { life: id::number(), next: 0, asked: BTreeMap::new(), behind: Vec::new() }
     }
 
     /// Registers a read, and returns the question for the leader.
@@ -48,8 +49,8 @@ impl Reads {
                 *since = tick;
                 *id
             })
-            .collect_vec();
-        late.into_iter().map(|id| self.question(id)).collect_vec()
+            .collect();
+        late.into_iter().map(|id| self.question(id)).collect()
     }
 
     /// Takes the leader's answer: everything up to `index` was committed.

@@ -1,6 +1,5 @@
 //! Lets the raft crate read the log.
 
-use hoist_toolbox::Collect;
 use raft::{
     GetEntriesContext, RaftState, Storage, StorageError,
     eraftpb::{Entry, Snapshot},
@@ -47,7 +46,7 @@ impl Storage for Log {
         if high > self.last() + 1 {
             return Err(StorageError::Unavailable.into());
         }
-        let mut entries: Vec<Entry> = (low..high).filter_map(|index| self.at(index).cloned()).collect_vec();
+        let mut entries: Vec<Entry> = (low..high).filter_map(|index| self.at(index).cloned()).collect();
         raft::util::limit_size(&mut entries, max_size.into());
         Ok(entries)
     }

@@ -1,9 +1,8 @@
 //! Placement constraints: `node.labels.disk==ssd`, `node.role!=manager`.
 
-use std::{net::IpAddr, str::FromStr};
+use std::{collections::BTreeMap, net::IpAddr, str::FromStr};
 
 use hoist_proto::spec::{Node, Role};
-use hoist_toolbox::SortedMap;
 
 /// A condition on a node's attribute.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -77,7 +76,7 @@ impl Key {
     }
 
     pub(crate) fn of<'a>(&self, node: &'a Node) -> &'a str {
-        let label = |labels: &'a SortedMap<String, String>, name: &str| labels.get(name).map_or("", String::as_str);
+        let label = |labels: &'a BTreeMap<String, String>, name: &str| labels.get(name).map_or("", String::as_str);
         match self {
             Self::Id => node.id.as_str(),
             Self::Ip => &node.status.address,

@@ -6,12 +6,11 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BinaryHeap, HashMap},
+    collections::{BTreeMap, BinaryHeap, HashMap},
     sync::Arc,
 };
 
 use hoist_proto::spec::PlacementStrategy;
-use hoist_toolbox::SortedMap;
 
 use crate::{
     Needs, NodeState,
@@ -38,7 +37,7 @@ pub(crate) struct Group {
 #[derive(Debug, Clone)]
 enum Branch {
     /// For each value of a preference's attribute, the number of the service's tasks there, and the nodes below.
-    Fork(SortedMap<String, (u64, Branch)>),
+    Fork(BTreeMap<String, (u64, Branch)>),
     Leaf(BinaryHeap<Reverse<Score>>),
 }
 
@@ -94,7 +93,7 @@ impl Group {
             return Branch::Leaf(fit.iter().map(|index| Reverse(self.score(nodes, *index))).collect());
         };
         let key = Key::parse(key);
-        let mut by_value: SortedMap<&str, Vec<u32>> = SortedMap::new();
+        let mut by_value: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
         for index in fit {
             let value = key.as_ref().map_or("", |key| key.of(&nodes[*index as usize].node));
             by_value.entry(value).or_default().push(*index);

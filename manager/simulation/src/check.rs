@@ -1,6 +1,9 @@
 //! Checks what must hold at every moment, and what must hold once everything has settled.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use hoist_proto::{
     id::NodeId,
@@ -11,7 +14,6 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Record, Tables};
-use hoist_toolbox::{SortedMap, SortedSet};
 use tokio::time::{Instant, sleep};
 
 use crate::{client::KEY, containers::Made, machine::Machine, world::World};
@@ -28,10 +30,10 @@ const LOOK: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(crate) struct Watch {
     /// Since when each of these slots has been running twice.
-    twice: SortedMap<(String, u32), Instant>,
+    twice: BTreeMap<(String, u32), Instant>,
     /// The last write that was checked on each manager.
-    seen: SortedMap<usize, u64>,
-    leaders: SortedMap<u64, usize>,
+    seen: BTreeMap<usize, u64>,
+    leaders: BTreeMap<u64, usize>,
 }
 
 impl Watch {
@@ -59,7 +61,7 @@ impl Watch {
     /// Checks that no slot runs twice on nodes that have their assignments.
     fn slots(&mut self, world: &World) {
         let now = Instant::now();
-        let mut all: SortedMap<(String, u32), Vec<(usize, Made)>> = SortedMap::new();
+        let mut all: BTreeMap<(String, u32), Vec<(usize, Made)>> = BTreeMap::new();
         for agent in &world.agents {
             let hears = agent.heard_since().is_some_and(|since| now - since > BOUND);
             for local in agent.running().into_iter().filter(|_| hears) {
@@ -89,10 +91,10 @@ fn key_of(task: &Task) -> String {
 
 /// Checks that raft's members are the managers, each with a vote, and nobody else.
 pub(crate) async fn have_votes(world: &World) {
-    let expected: SortedSet<u64> = world.machines.iter().map(Machine::raft_id).collect();
+    let expected: BTreeSet<u64> = world.machines.iter().map(Machine::raft_id).collect();
     for reached in world.machines.iter().filter_map(Machine::reached) {
         let members = reached.raft.members().await;
-        let found: SortedSet<u64> = members.iter().filter(|member| member.voter).map(|member| member.id).collect();
+        let found: BTreeSet<u64> = members.iter().filter(|member| member.voter).map(|member| member.id).collect();
         if found != expected || members.len() != expected.len() {
             let me = reached.leadership.status().id;
             world.fail(format!("manager {me} has the members {members:?} in the end, not {expected:?}"));
@@ -124,7 +126,7 @@ fn unreachable(tables: &Tables) -> Option<String> {
 
 /// Checks that no address and no device is assigned twice.
 fn records(tables: &Tables) -> Result<(), String> {
-    let mut holders: SortedMap<String, String> = SortedMap::new();
+    let mut holders: BTreeMap<String, String> = BTreeMap::new();
     let of = |given: &NetworkAddresses| {
         let network = given.network.short().to_owned();
         given.addresses.iter().map(move |address| format!("address {address} on network {network}")).collect::<Vec<_>>()
@@ -216,7 +218,7 @@ pub(crate) fn at_rest(world: &World) -> Result<(), String> {
 }
 
 /// Returns every record as a line.
-fn lines(tables: &Tables) -> SortedSet<String> {
+fn lines(tables: &Tables) -> BTreeSet<String> {
     fn of<T: Record>(tables: &Tables) -> impl Iterator<Item = String> {
         tables.of::<T>().iter().map(|record| format!("{record:?}"))
     }
@@ -236,14 +238,14 @@ fn lines(tables: &Tables) -> SortedSet<String> {
 
 /// Checks that exactly what should run is running: every slot once, with the newest definition, and nothing else.
 fn runs(world: &World, tables: &Tables) -> Result<(), String> {
-    let mut expected = SortedSet::new();
+    let mut expected = BTreeSet::new();
     for service in tables.services().iter().filter(|service| service.spec.lifecycle == Lifecycle::Running) {
         if let ServiceMode::Replicated { replicas } = service.spec.mode {
             let key = service.spec.task.container.labels.get(KEY).cloned().unwrap_or_default();
             expected.extend((1..=replicas).map(|slot| (key.clone(), slot, service.spec_hash.clone())));
         }
     }
-    let mut found = SortedSet::new();
+    let mut found = BTreeSet::new();
     for agent in &world.agents {
         for local in agent.running() {
             let slot = (key_of(&local.task), local.task.slot, local.task.spec_hash.to_string());

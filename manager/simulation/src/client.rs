@@ -1,6 +1,6 @@
 //! The clients: their requests, the responses, and what must hold because of them.
 
-use std::{cell::RefCell, rc::Rc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
 use hoist_manager::control::{ControlError, RegistryAuthFrom, ServiceChange};
 use hoist_proto::{
@@ -11,7 +11,6 @@ use hoist_proto::{
     },
 };
 use hoist_store::{ProposeError, StoreError};
-use hoist_toolbox::SortedMap;
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -35,7 +34,7 @@ pub(crate) const KEY: &str = "simulation.key";
 pub(crate) struct Known {
     pub(crate) history: Vec<Operation>,
     /// Whether a service of this name exists; `None` when a response did not arrive.
-    pub(crate) services: SortedMap<String, Option<bool>>,
+    pub(crate) services: BTreeMap<String, Option<bool>>,
     pub(crate) jobs: Vec<JobId>,
     next: u64,
 }
@@ -118,7 +117,7 @@ pub(crate) async fn of_registers(world: Rc<World>, client: usize, host: Host) {
                         id: ConfigId::random(),
                         meta: Meta::default(),
                         name: name_of(register),
-                        labels: SortedMap::new(),
+                        labels: BTreeMap::new(),
                         data: Vec::new(),
                         templating: None,
                     });

@@ -1,6 +1,7 @@
 //! The connections from agents to managers: gRPC without a network stack, over the simulated network.
 
 use std::{
+    collections::BTreeMap,
     pin::Pin,
     rc::Rc,
     task::{Context, Poll},
@@ -8,7 +9,6 @@ use std::{
 };
 
 use hoist_agent::Connection;
-use hoist_toolbox::SortedMap;
 use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
@@ -88,7 +88,7 @@ struct Ends {
 
 /// Carries the calls of an agent to the managers; runs until the simulation ends.
 pub(crate) async fn carry(world: Rc<World>, agent: Rc<Agent>, mut calls: UnboundedReceiver<Call>) {
-    let mut connections: SortedMap<u64, Ends> = SortedMap::new();
+    let mut connections: BTreeMap<u64, Ends> = BTreeMap::new();
     while let Some(Call { connection, request, mut answer }) = calls.recv().await {
         let ends = connections.entry(connection).or_insert_with(|| {
             let machine = world.chance.below(world.machines.len());

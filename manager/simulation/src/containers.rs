@@ -1,6 +1,7 @@
 //! Containers without processes: what the real agent finds on a simulated machine.
 
 use std::{
+    collections::BTreeMap,
     io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -11,7 +12,6 @@ use hoist_agent::{
     task::{self, Container, NotPrepared, NotStarted, Order, Seen},
 };
 use hoist_proto::spec::{NodeDescription, Task, TaskCheckpoint, TaskState, TaskStatus};
-use hoist_toolbox::SortedMap;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -34,7 +34,7 @@ pub(crate) struct Containers {
 
 struct Inside {
     chance: fastrand::Rng,
-    made: SortedMap<String, Made>,
+    made: BTreeMap<String, Made>,
     saved: Option<Vec<u8>>,
     /// Counts the starts of the agent's program.
     life: u64,
@@ -66,7 +66,7 @@ impl Made {
 impl Containers {
     pub(crate) fn new(description: NodeDescription, seed: u64) -> Self {
         let chance = fastrand::Rng::with_seed(seed);
-        Self { description, inside: Mutex::new(Inside { chance, made: SortedMap::new(), saved: None, life: 0 }) }
+        Self { description, inside: Mutex::new(Inside { chance, made: BTreeMap::new(), saved: None, life: 0 }) }
     }
 
     fn inside(&self) -> MutexGuard<'_, Inside> {

@@ -1,10 +1,9 @@
 //! Causes one fault after the other, as chance decides.
 
-use std::{rc::Rc, time::Duration};
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use hoist_proto::{protocol::Protocol, spec::Role};
 use hoist_store::Tables;
-use hoist_toolbox::SortedSet;
 use tokio::time::sleep;
 
 use crate::{machine::Machine, world::World};
@@ -122,11 +121,11 @@ async fn upgrade(world: &Rc<World>, machine: usize) {
 /// Whether acknowledged writes are on more than one disk: all managers are running, and they are raft's only voters.
 pub(crate) async fn is_whole(world: &World) -> bool {
     let manage: Vec<&Machine> = world.machines.iter().filter(|machine| machine.manages.get()).collect();
-    let expected: SortedSet<u64> = manage.iter().map(|machine| machine.raft_id()).collect();
+    let expected: BTreeSet<u64> = manage.iter().map(|machine| machine.raft_id()).collect();
     for machine in &manage {
         let Some(reached) = machine.reached() else { return false };
         let members = reached.raft.members().await;
-        let voters: SortedSet<u64> = members.iter().filter(|member| member.voter).map(|member| member.id).collect();
+        let voters: BTreeSet<u64> = members.iter().filter(|member| member.voter).map(|member| member.id).collect();
         let is_clear = |tables: &Tables| {
             tables.nodes().iter().all(|node| (node.spec.role == Role::Manager) == (node.manager && node.raft.is_some()))
         };

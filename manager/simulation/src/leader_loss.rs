@@ -2,11 +2,10 @@
 //!
 //! No agent runs, so all other nodes are like machines that are too busy to call: their kernels answer, and nothing else.
 
-use std::{rc::Rc, time::Duration};
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use hoist_proto::spec::{Cluster, ClusterSpec, Node, NodeState};
 use hoist_store::StoreError;
-use hoist_toolbox::SortedSet;
 use tokio::time::{Instant, sleep};
 
 use crate::{Setup, world::World};
@@ -53,7 +52,7 @@ async fn lose(world: &Rc<World>, loss: Loss) -> Result<Declared, String> {
     as_usual.await.map_err(|error: StoreError| error.to_string())?;
     if loss == Loss::Machine {
         for manager in world.machines.iter().filter_map(|machine| machine.reached()) {
-            manager.dispatcher.simulate_lost(SortedSet::from([lost.node.clone()]));
+            manager.dispatcher.simulate_lost(BTreeSet::from([lost.node.clone()]));
         }
     }
     lost.power_off(&world.chance).await;

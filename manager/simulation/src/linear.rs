@@ -2,9 +2,7 @@
 //! between its call and its response, and each read sees the write before it (Herlihy and Wing, "Linearizability",
 //! 1990; the search is Wing and Gong's, with Lowe's memory of states that were already tried).
 
-use std::collections::HashSet;
-
-use hoist_toolbox::SortedMap;
+use std::collections::{BTreeMap, HashSet};
 
 /// An operation on one register. No value is written twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +53,7 @@ pub struct NotLinear {
 
 /// Checks each register separately: a history is linearizable if that of every register is.
 pub fn check(history: &[Operation]) -> Result<(), NotLinear> {
-    let mut registers: SortedMap<u32, Vec<&Operation>> = SortedMap::new();
+    let mut registers: BTreeMap<u32, Vec<&Operation>> = BTreeMap::new();
     for operation in history {
         registers.entry(operation.register).or_default().push(operation);
     }

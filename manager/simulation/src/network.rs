@@ -1,8 +1,6 @@
 //! The connections between machines: slow, cut in one or both directions, and losing or duplicating messages.
 
-use std::{cell::RefCell, rc::Rc, time::Duration};
-
-use hoist_toolbox::SortedSet;
+use std::{cell::RefCell, collections::BTreeSet, rc::Rc, time::Duration};
 
 use crate::chance::Chance;
 
@@ -19,7 +17,7 @@ pub(crate) struct Network {
 #[derive(Debug, Default)]
 struct Lines {
     /// Nothing arrives from the first host at the second.
-    cut: SortedSet<(Host, Host)>,
+    cut: BTreeSet<(Host, Host)>,
     slow: Duration,
     lost_permille: u32,
     doubled_permille: u32,

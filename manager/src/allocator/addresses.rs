@@ -1,12 +1,11 @@
 //! The addresses of one network: who has which, and which one is next.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
 use hoist_proto::spec::{NetworkAllocation, NetworkAttachment};
-use hoist_toolbox::SortedMap;
 use ipnet::IpNet;
 
 /// Both families of a network.
@@ -23,7 +22,7 @@ struct Family {
     last: u128,
     /// The gateway and addresses set aside.
     reserved: HashSet<u128>,
-    holders: SortedMap<u128, String>,
+    holders: BTreeMap<u128, String>,
     /// The number after the last address handed out, so that a released address is reused as late as possible.
     next: u128,
 }
@@ -97,7 +96,7 @@ impl Pools {
                 last -= 1;
             }
             let reserved = pool.gateway.iter().chain(pool.aux_addresses.values()).map(|a| number(*a)).collect();
-            families.push(Family { v6, subnet, first, last, reserved, holders: SortedMap::new(), next: first });
+            families.push(Family { v6, subnet, first, last, reserved, holders: BTreeMap::new(), next: first });
         }
         Self { families }
     }

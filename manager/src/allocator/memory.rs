@@ -1,6 +1,10 @@
 //! The allocator's memory between passes, so that the cost of a pass depends on what has changed.
 
-use std::{collections::HashMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use hoist_proto::{
     id::{AttachmentId, NetworkId, ServiceId, TaskId},
@@ -10,7 +14,6 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Commit, Tables};
-use hoist_toolbox::{SortedMap, SortedSet};
 
 use super::addresses::Pools;
 use crate::{
@@ -27,15 +30,15 @@ pub(crate) struct Memory {
     /// Whether nodes may need addresses on the routing mesh's network.
     pub(super) nodes: bool,
     /// Containers that are not tasks and have no address yet.
-    pub(super) attachments: SortedSet<AttachmentId>,
+    pub(super) attachments: BTreeSet<AttachmentId>,
     /// Services whose virtual addresses have to be checked.
-    pub(super) services: SortedSet<ServiceId>,
+    pub(super) services: BTreeSet<ServiceId>,
     /// New tasks that have not been looked at since something changed.
-    pub(super) tasks: SortedSet<TaskId>,
+    pub(super) tasks: BTreeSet<TaskId>,
     /// New tasks for which something is missing.
-    pub(super) waiting: SortedSet<TaskId>,
+    pub(super) waiting: BTreeSet<TaskId>,
     /// Why networks cannot be set up.
-    pub(super) problems: SortedMap<NetworkId, String>,
+    pub(super) problems: BTreeMap<NetworkId, String>,
 }
 
 impl Memory {

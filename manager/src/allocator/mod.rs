@@ -15,7 +15,6 @@ use hoist_proto::{
     spec::{Attachment, ClusterNetwork, EndpointMode, Lifecycle, NetworkAddresses, Service, Task, TaskState},
 };
 use hoist_store::{Store, StoreError, Tables, Tx, Wake};
-use hoist_toolbox::Collect;
 use tokio_util::sync::CancellationToken;
 
 use memory::Memory;
@@ -99,7 +98,7 @@ fn open_networks(tx: &mut Tx<'_>, memory: &mut Memory) -> Result<(), StoreError>
     let open = |network: &&std::sync::Arc<ClusterNetwork>| {
         network.spans_nodes() && network.allocation.is_none() && !network.removing
     };
-    let open = tx.networks().iter().filter(open).cloned().collect_vec();
+    let open: Vec<_> = tx.networks().iter().filter(open).cloned().collect();
     for network in open {
         match networks::allocate(tx, &network) {
             Ok(allocation) => {
@@ -177,7 +176,7 @@ fn virtual_networks(tables: &Tables, service: &Service) -> Vec<NetworkId> {
         return Vec::new();
     }
     let spans = |id: &&NetworkId| tables.networks().get(id).is_some_and(|n| n.spans_nodes() && n.allocation.is_some());
-    spec.task.networks.iter().filter(spans).cloned().collect_vec()
+    spec.task.networks.iter().filter(spans).cloned().collect()
 }
 
 fn task(tx: &mut Tx<'_>, memory: &mut Memory, id: &TaskId) -> Result<(), StoreError> {

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use hoist_proto::{id::NodeId, spec::Node};
 use hoist_store::{StoreError, Tx};
-use hoist_toolbox::Collect;
 
 use super::Memory;
 use crate::networks::mesh::network;
@@ -15,7 +14,7 @@ pub(super) fn allocate(tx: &mut Tx<'_>, memory: &mut Memory) -> Result<(), Store
         return Ok(());
     };
     let without: Vec<NodeId> =
-        tx.nodes().iter().filter(|node| node.mesh_address.is_none()).map(|node| node.id.clone()).collect_vec();
+        tx.nodes().iter().filter(|node| node.mesh_address.is_none()).map(|node| node.id.clone()).collect();
     for id in without {
         match memory.take(&network, id.as_str(), None) {
             Ok(addresses) => {

@@ -8,7 +8,6 @@ use hoist_proto::{
     wire::Certificate,
 };
 use hoist_store::{StoreError, Tx};
-use hoist_toolbox::Collect;
 
 use super::{Control, ControlError};
 use crate::ca;
@@ -35,7 +34,7 @@ pub(crate) fn drop_managers_but(tx: &mut Tx<'_>, node: &NodeId) -> Result<(), St
         .iter()
         .filter(|other| other.id != *node && (other.manager || other.raft.is_some()))
         .map(|other| other.id.clone())
-        .collect_vec();
+        .collect();
     for other in others {
         tx.modify::<Node>(&other, |other| {
             other.raft = None;

@@ -1,17 +1,18 @@
 //! Object counts for metrics.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::spec::{JobState, NodeState, TaskState};
 use hoist_store::Commits;
-use hoist_toolbox::SortedMap;
 
 use super::Control;
 
 /// Counts of the cluster's records.
 #[derive(Debug, Clone, Default)]
 pub struct Census {
-    pub nodes: SortedMap<NodeState, usize>,
-    pub tasks: SortedMap<TaskState, usize>,
-    pub jobs: SortedMap<JobState, usize>,
+    pub nodes: BTreeMap<NodeState, usize>,
+    pub tasks: BTreeMap<TaskState, usize>,
+    pub jobs: BTreeMap<JobState, usize>,
     pub services: usize,
     pub networks: usize,
     pub volumes: usize,

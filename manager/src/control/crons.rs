@@ -1,8 +1,9 @@
 //! Jobs that run on a schedule: created, listed, paused, removed.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::spec::{Caller, Cron, CronSpec, Queue};
 use hoist_store::Tx;
-use hoist_toolbox::SortedMap;
 
 use super::{Control, ControlError, jobs::confine};
 use crate::jobs::{check, is_admin, owner, queue, read_schedule, sees};
@@ -57,7 +58,7 @@ impl Control {
     }
 
     /// Returns the scheduled jobs that the caller may see, by name.
-    pub fn crons(&self, caller: &Caller) -> SortedMap<String, Cron> {
+    pub fn crons(&self, caller: &Caller) -> BTreeMap<String, Cron> {
         let mut crons = self.inner.store.view(|tables| {
             let mut crons = tables.queue().map(|queue| queue.crons.clone()).unwrap_or_default();
             crons.retain(|_, cron| sees(tables, caller, &cron.user));

@@ -3,7 +3,6 @@
 use hoist_proto::spec::{DeviceRequest, ServiceSpec};
 use hoist_scheduler::never_met;
 use hoist_store::Tables;
-use hoist_toolbox::Collect;
 
 use super::ControlError;
 
@@ -28,7 +27,7 @@ pub(super) fn unmet(tables: &Tables, spec: &ServiceSpec) -> Option<String> {
     if requests.is_empty() {
         return None;
     }
-    let nodes = tables.nodes().iter().map(|node| &**node).collect_vec();
+    let nodes: Vec<_> = tables.nodes().iter().map(|node| &**node).collect();
     never_met(&requests, &nodes)
 }
 

@@ -1,6 +1,6 @@
 //! Secrets and configs for the Engine API.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::{
     id::{ConfigId, SecretId, ServiceId},
@@ -8,7 +8,6 @@ use hoist_proto::{
     spec::{Config, DriverChoice, FileContent, Meta, Secret, Service},
 };
 use hoist_store::{Record, StoreError, Tables};
-use hoist_toolbox::{Collect, Order, SortedMap};
 
 use super::{Control, ControlError, RegistryAuthFrom, services};
 use crate::marks::REPLACED;
@@ -24,7 +23,7 @@ const LARGEST_CONFIG: usize = 1000 << 10;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileChange {
     pub name: String,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// `None` when the caller did not repeat it.
     pub data: Option<Vec<u8>>,
 }
@@ -36,11 +35,11 @@ pub trait StoredFile: Record {
     /// Whether the content may be empty.
     const MAY_BE_EMPTY: bool;
 
-    fn make(name: String, labels: SortedMap<String, String>, data: Vec<u8>, templating: Option<DriverChoice>) -> Self;
+    fn make(name: String, labels: BTreeMap<String, String>, data: Vec<u8>, templating: Option<DriverChoice>) -> Self;
     fn name(&self) -> &str;
     fn set_name(&mut self, name: String);
-    fn labels(&self) -> &SortedMap<String, String>;
-    fn labels_mut(&mut self) -> &mut SortedMap<String, String>;
+    fn labels(&self) -> &BTreeMap<String, String>;
+    fn labels_mut(&mut self) -> &mut BTreeMap<String, String>;
     fn data(&self) -> &[u8];
     fn templating(&self) -> Option<&DriverChoice>;
 }
@@ -54,7 +53,7 @@ macro_rules! stored_file {
 
             fn make(
                 name: String,
-                labels: SortedMap<String, String>,
+                labels: BTreeMap<String, String>,
                 data: Vec<u8>,
                 templating: Option<DriverChoice>,
             ) -> Self {
@@ -66,10 +65,10 @@ macro_rules! stored_file {
             fn set_name(&mut self, name: String) {
                 self.name = name;
             }
-            fn labels(&self) -> &SortedMap<String, String> {
+            fn labels(&self) -> &BTreeMap<String, String> {
                 &self.labels
             }
-            fn labels_mut(&mut self) -> &mut SortedMap<String, String> {
+            fn labels_mut(&mut self) -> &mut BTreeMap<String, String> {
                 &mut self.labels
             }
             fn data(&self) -> &[u8] {
@@ -88,8 +87,8 @@ stored_file!(Config, ConfigId, "config", LARGEST_CONFIG, true);
 impl Control {
     /// Returns all secrets or configs, sorted by name.
     pub fn files<T: StoredFile>(&self) -> Vec<Arc<T>> {
-        let mut files: Vec<Arc<T>> = self.inner.store.view(|tables| tables.of::<T>().iter().cloned().collect_vec());
-        files.order_by(|a, b| a.name().cmp(b.name()));
+        let mut files: Vec<Arc<T>> = self.inner.store.view(|tables| tables.of::<T>().iter().cloned().collect());
+        files.sort_by(|a, b| a.name().cmp(b.name()));
         files
     }
 
@@ -105,7 +104,7 @@ impl Control {
     pub async fn create_file<T: StoredFile>(
         &self,
         name: String,
-        labels: SortedMap<String, String>,
+        labels: BTreeMap<String, String>,
         data: Vec<u8>,
         templating: Option<DriverChoice>,
     ) -> Result<T::Id, ControlError> {
@@ -202,8 +201,8 @@ impl Control {
                     .iter()
                     .filter(|service| services::is_kept(service) && uses(service, &old_id))
                     .map(|service| (**service).clone())
-                    .collect_vec();
-                let ids = users.iter().map(|service| service.id.clone()).collect_vec();
+                    .collect();
+                let ids = users.iter().map(|service| service.id.clone()).collect();
                 for service in users {
                     let mut spec = service.spec.clone();
                     for file in &mut spec.task.container.files {
@@ -234,7 +233,7 @@ impl Control {
                     .iter()
                     .filter(|service| services::is_kept(service) && uses(service, &id))
                     .map(|service| service.spec.name.clone())
-                    .collect_vec();
+                    .collect();
                 if !users.is_empty() {
                     let (word, noun) = (T::WORD, if users.len() == 1 { "service" } else { "services" });
                     return Err(ControlError::Refused(format!(

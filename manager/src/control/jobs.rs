@@ -11,7 +11,7 @@ use hoist_proto::spec::{
 };
 use hoist_proto::{clock::Timestamp, id::JobId, protocol::Protocol};
 use hoist_store::{Tables, Tx, Wake};
-use hoist_toolbox::{Collect, DeserializeFields, Order};
+use serde::Deserialize;
 
 pub(super) use confine::confine;
 
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The progress of a job's start.
-#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, Deserialize)]
 #[serde(default)]
 pub struct Started {
     pub state: JobState,
@@ -67,17 +67,15 @@ impl Control {
         self.inner.store.view(|tables| {
             let mut last = None;
             let seen = tables.jobs().iter().filter(|job| sees(tables, caller, &job.user));
-            let mut jobs: Vec<Job> = seen.map(|job| shown_like(tables, job, &mut last)).collect_vec();
-            jobs.order_by_key(|job| (job.number, job.array.map(|array| array.index)));
+            let mut jobs: Vec<Job> = seen.map(|job| shown_like(tables, job, &mut last)).collect();
+            jobs.sort_by_key(|job| (job.number, job.array.map(|array| array.index)));
             jobs
         })
     }
 
     /// Returns the jobs with that name: `12` (all jobs of an array), `12_3`, a job's name, or its id.
     pub fn jobs_called(&self, caller: &Caller, name: &str) -> Result<Vec<Job>, ControlError> {
-        self.inner
-            .store
-            .view(|tables| Ok(find(tables, caller, name)?.iter().map(|job| shown(tables, job)).collect_vec()))
+        self.inner.store.view(|tables| Ok(find(tables, caller, name)?.iter().map(|job| shown(tables, job)).collect()))
     }
 
     /// Returns the tasks of these jobs' last attempts, by rank.
@@ -86,8 +84,8 @@ impl Control {
             let services = find(tables, caller, name)?.into_iter().filter_map(|job| job.status.service.clone());
             let mut tasks: Vec<Task> = Vec::new();
             for service in services {
-                let mut of_job = tables.tasks_of(&service).map(|task| query::told(task)).collect_vec();
-                of_job.order_by_key(|task| task.slot);
+                let mut of_job: Vec<_> = tables.tasks_of(&service).map(|task| query::told(task)).collect();
+                of_job.sort_by_key(|task| task.slot);
                 tasks.extend(of_job);
             }
             Ok(tasks)
@@ -184,7 +182,7 @@ impl Control {
                     }
                     tx.modify::<Job>(&job.id, |job| job.spec = spec)?;
                 }
-                Ok(jobs.iter().map(|job| job.label()).collect_vec())
+                Ok(jobs.iter().map(|job| job.label()).collect())
             })
             .await
     }
@@ -287,12 +285,12 @@ impl Control {
     #[hoist_toolbox::boxed]
     pub async fn wait_for_jobs(&self, caller: &Caller, name: &str) -> Result<Vec<Job>, ControlError> {
         let (found, mut watch) = self.inner.store.watch(|tables| find(tables, caller, name));
-        let ids: Vec<JobId> = found?.iter().map(|job| job.id.clone()).collect_vec();
+        let ids: Vec<JobId> = found?.iter().map(|job| job.id.clone()).collect();
         loop {
             let ended = self.inner.store.view(|tables| {
-                let jobs: Vec<&Arc<Job>> = ids.iter().filter_map(|id| tables.jobs().get(id)).collect_vec();
+                let jobs: Vec<&Arc<Job>> = ids.iter().filter_map(|id| tables.jobs().get(id)).collect();
                 let all = jobs.iter().all(|job| job.status.state.is_final());
-                all.then(|| jobs.into_iter().map(|job| shown(tables, job)).collect_vec())
+                all.then(|| jobs.into_iter().map(|job| shown(tables, job)).collect())
             });
             if let Some(jobs) = ended {
                 return Ok(jobs);
@@ -453,22 +451,22 @@ fn find(tables: &Tables, caller: &Caller, name: &str) -> Result<Vec<Arc<Job>>, C
         job.label() == name || job.id.as_str() == name || job.number.to_string() == name || job.spec.name == name
     };
     let seen = tables.jobs().iter().filter(named).filter(|job| sees(tables, caller, &job.user));
-    let mut found: Vec<Arc<Job>> = seen.cloned().collect_vec();
+    let mut found: Vec<Arc<Job>> = seen.cloned().collect();
     if found.is_empty() {
         return Err(ControlError::NoSuchJob(name.to_owned()));
     }
-    found.order_by_key(|job| (job.number, job.array.map(|array| array.index)));
-    let mut numbers: Vec<u64> = found.iter().map(|job| job.number).collect_vec();
+    found.sort_by_key(|job| (job.number, job.array.map(|array| array.index)));
+    let mut numbers: Vec<u64> = found.iter().map(|job| job.number).collect();
     numbers.dedup();
     if numbers.len() > 1 {
         // Names can be used again: prefer the jobs that have not ended, if they all have one number.
-        let open = found.iter().filter(|job| !job.status.state.is_final()).cloned().collect_vec();
-        let mut of_open: Vec<u64> = open.iter().map(|job| job.number).collect_vec();
+        let open: Vec<_> = found.iter().filter(|job| !job.status.state.is_final()).cloned().collect();
+        let mut of_open: Vec<u64> = open.iter().map(|job| job.number).collect();
         of_open.dedup();
         if of_open.len() == 1 {
             return Ok(open);
         }
-        let numbers = numbers.iter().map(ToString::to_string).collect_vec();
+        let numbers: Vec<_> = numbers.iter().map(ToString::to_string).collect();
         return Err(ControlError::Conflict(format!("several jobs are called {name:?}: {}", numbers.join(", "))));
     }
     Ok(found)

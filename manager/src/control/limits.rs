@@ -1,8 +1,9 @@
 //! Limits the number of tasks: a request for too many is refused before anything is created for it.
 
+use std::collections::BTreeSet;
+
 use hoist_proto::spec::{Lifecycle, ServiceMode, ServiceSpec};
 use hoist_store::Tables;
-use hoist_toolbox::SortedSet;
 
 use super::ControlError;
 
@@ -26,7 +27,7 @@ pub(super) fn check_tasks<'a>(
     tables: &Tables,
     wanted: impl Iterator<Item = &'a ServiceSpec> + Clone,
 ) -> Result<(), ControlError> {
-    let names: SortedSet<&str> = wanted.clone().map(|spec| spec.name.as_str()).collect();
+    let names: BTreeSet<&str> = wanted.clone().map(|spec| spec.name.as_str()).collect();
     let is_replaced = |name: &str| names.contains(name);
     let (mut before, mut others) = (0, 0);
     for service in tables.services().iter().filter(|service| service.spec.lifecycle != Lifecycle::Removed) {

@@ -1,6 +1,6 @@
 //! Networks that span nodes, as the Engine API asks for them: created, listed, removed.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use hoist_proto::{
     id::{NetworkId, ServiceId},
@@ -8,7 +8,6 @@ use hoist_proto::{
     spec::{Cluster, ClusterNetwork, ENCRYPTED, Lifecycle, Meta, NetworkSpec, OVERLAY, Service, TaskState, encrypted},
 };
 use hoist_store::{StoreError, Tables, Wake};
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::{Control, ControlError, services};
 use crate::{
@@ -24,9 +23,7 @@ const LEAVING: Duration = Duration::from_secs(15);
 impl Control {
     /// Returns every network that spans nodes and is not being removed.
     pub fn networks(&self) -> Vec<Arc<ClusterNetwork>> {
-        self.inner
-            .store
-            .view(|tables| tables.networks().iter().filter(|network| is_kept(network)).cloned().collect_vec())
+        self.inner.store.view(|tables| tables.networks().iter().filter(|network| is_kept(network)).cloned().collect())
     }
 
     /// Returns the network that spans nodes with this id, name or beginning of an id.
@@ -110,7 +107,7 @@ impl Control {
                 }
                 let users = users(tx, &network.id);
                 if !users.is_empty() {
-                    let users: Vec<String> = users.into_keys().collect_vec();
+                    let users: Vec<String> = users.into_keys().collect();
                     return Err(ControlError::Precondition(format!(
                         "network {} is in use by {}",
                         network.spec.name,
@@ -171,7 +168,7 @@ fn find<'a>(tables: &'a Tables, name: &str) -> Result<&'a Arc<ClusterNetwork>, C
 
 /// Returns the users of a network: its services, tasks that are still on it although their service no longer is, and
 /// containers attached by hand. The value is true for those that are about to leave.
-fn users(tables: &Tables, id: &NetworkId) -> SortedMap<String, bool> {
+fn users(tables: &Tables, id: &NetworkId) -> BTreeMap<String, bool> {
     let on_it = |service: &&Arc<Service>| {
         service.spec.task.networks.contains(id) || service.mesh.as_ref().is_some_and(|mesh| mesh.network == *id)
     };

@@ -5,7 +5,6 @@ use hoist_proto::{
     spec::{Attachment, Node, NodeSpec, NodeState, Role, Task},
 };
 use hoist_store::{Index, Tables, Wake};
-use hoist_toolbox::Collect;
 
 use super::{Control, ControlError};
 use crate::{networks::mesh, protocol_version, tasks::give_up};
@@ -13,7 +12,7 @@ use crate::{networks::mesh, protocol_version, tasks::give_up};
 impl Control {
     /// All nodes.
     pub fn nodes(&self) -> Vec<Node> {
-        self.inner.store.view(|tables| tables.nodes().iter().map(|node| (**node).clone()).collect_vec())
+        self.inner.store.view(|tables| tables.nodes().iter().map(|node| (**node).clone()).collect())
     }
 
     /// Returns a node by its id, its name, or the beginning of its id.
@@ -47,7 +46,7 @@ impl Control {
 
     /// The tasks of a node.
     pub fn tasks_on(&self, node: &NodeId) -> Vec<Task> {
-        self.inner.store.view(|tables| tables.tasks_on(node).map(|task| (**task).clone()).collect_vec())
+        self.inner.store.view(|tables| tables.tasks_on(node).map(|task| (**task).clone()).collect())
     }
 
     /// Changes a node's settings. `version` is the one that the caller has read.
@@ -100,7 +99,7 @@ impl Control {
                 }
                 give_up(tx, id, "its node was removed")?;
                 let by_hand = tx.attachments().by(Index::Node, id.as_str()).map(|one| one.id.clone());
-                for attachment in by_hand.collect_vec() {
+                for attachment in by_hand.collect::<Vec<_>>() {
                     tx.remove::<Attachment>(&attachment)?;
                 }
                 tx.remove::<Node>(id)?;
@@ -134,7 +133,7 @@ fn find(tables: &Tables, name: &str) -> Result<Node, ControlError> {
 
 /// Checks that the managers keep their majority without the node.
 fn may_demote(tables: &Tables, node: &Node) -> Result<(), ControlError> {
-    let managers = tables.nodes().iter().filter(|other| other.spec.role == Role::Manager).collect_vec();
+    let managers: Vec<_> = tables.nodes().iter().filter(|other| other.spec.role == Role::Manager).collect();
     if managers.len() == 1 {
         return Err(ControlError::Precondition("attempting to demote the last manager of the swarm".into()));
     }

@@ -7,6 +7,8 @@ mod files;
 mod resources;
 mod service;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use hoist_proto::{
     id::{ConfigId, NodeId, SecretId, ServiceId, TaskId},
     spec::{
@@ -15,7 +17,6 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Index, StoreError, Tables, Tx};
-use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 
 use super::{
     ControlError,
@@ -53,12 +54,12 @@ pub(crate) struct Known {
     /// The node that has these images.
     pub(crate) node: Option<NodeId>,
     /// Ids of the images on that node, by the name that services use.
-    pub(crate) images: SortedMap<String, String>,
+    pub(crate) images: BTreeMap<String, String>,
     /// The node that received the request; `own_paths` are the paths that exist only on its disks.
     pub(crate) asked: Option<NodeId>,
     pub(crate) own_paths: Vec<String>,
     /// External networks and volumes that this node does not have; `None` if that could not be determined.
-    pub(crate) missing: Option<SortedSet<(ResourceKind, String)>>,
+    pub(crate) missing: Option<BTreeSet<(ResourceKind, String)>>,
 }
 
 impl Known {
@@ -116,7 +117,7 @@ pub(crate) fn plan(
 fn orphans(planner: &mut Planner<'_>) {
     let (tables, desired) = (planner.tables, planner.desired);
     let is_desired = |name: &String| desired.services.iter().any(|service| service.key == *name);
-    let orphans = tables
+    let orphans: Vec<_> = tables
         .services()
         .by(Index::Project, &desired.project)
         .filter(|service| service.spec.compose.as_ref().is_some_and(|origin| !desired.known.contains(&origin.service)))
@@ -126,7 +127,7 @@ fn orphans(planner: &mut Planner<'_>) {
         })
         .filter(|service| service.spec.lifecycle != hoist_proto::spec::Lifecycle::Removed)
         .cloned()
-        .collect_vec();
+        .collect();
     let mut left = Vec::new();
     for service in orphans {
         let names = container_names(tables, &service);
@@ -166,8 +167,8 @@ pub(crate) fn container_names(tables: &Tables, service: &Service) -> Vec<String>
         .tasks_of(&service.id)
         .filter(|task| task.desired != TaskState::Remove)
         .map(|task| task.name.clone())
-        .collect_vec();
-    names.order();
+        .collect();
+    names.sort();
     names.dedup();
     names
 }

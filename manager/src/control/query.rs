@@ -1,14 +1,15 @@
 //! Queries, which change nothing.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use hoist_proto::{
     id::NodeId,
     spec::{Health, Node, NodeState, ProjectDetail, ProjectEvent, ProjectSummary, Service, Task, TaskState},
 };
 use hoist_store::{Index, Tables, Wake};
-use hoist_toolbox::{Collect, task::Tracked};
-use hoist_toolbox::{Order, SortedMap, SortedSet};
 use tokio::sync::mpsc;
 
 use super::{Control, ControlError, EventStream, watch::task_event};
@@ -21,10 +22,10 @@ impl Control {
                 .services()
                 .iter()
                 .filter_map(|service| service.spec.compose.as_ref().map(|origin| origin.project.clone()))
-                .collect_vec();
-            names.order();
+                .collect();
+            names.sort();
             names.dedup();
-            names.iter().map(|name| summary(tables, name)).collect_vec()
+            names.iter().map(|name| summary(tables, name)).collect()
         })
     }
 
@@ -32,20 +33,21 @@ impl Control {
     pub fn project(&self, name: &str) -> Result<ProjectDetail, ControlError> {
         self.inner.store.view(|tables| {
             let mut services: Vec<Service> =
-                tables.services().by(Index::Project, name).map(|service| (**service).clone()).collect_vec();
+                tables.services().by(Index::Project, name).map(|service| (**service).clone()).collect();
             for service in &mut services {
                 service.spec.task.registry_auth = None;
                 if let Some(previous) = &mut service.previous {
                     previous.task.registry_auth = None;
                 }
             }
-            let networks = tables.networks().by(Index::Project, name).map(|network| (**network).clone()).collect_vec();
-            let volumes = tables.volumes().by(Index::Project, name).map(|volume| (**volume).clone()).collect_vec();
+            let networks: Vec<_> =
+                tables.networks().by(Index::Project, name).map(|network| (**network).clone()).collect();
+            let volumes: Vec<_> = tables.volumes().by(Index::Project, name).map(|volume| (**volume).clone()).collect();
             if services.is_empty() && networks.is_empty() && volumes.is_empty() {
                 return Err(ControlError::NoSuchProject(name.to_owned()));
             }
-            let mut tasks: Vec<Task> = tables.tasks().by(Index::Project, name).map(|task| told(task)).collect_vec();
-            tasks.order_by(|a, b| {
+            let mut tasks: Vec<Task> = tables.tasks().by(Index::Project, name).map(|task| told(task)).collect();
+            tasks.sort_by(|a, b| {
                 (&a.service_name, a.slot, a.meta.created).cmp(&(&b.service_name, b.slot, b.meta.created))
             });
             Ok(ProjectDetail { summary: summary(tables, name), services, tasks, networks, volumes })
@@ -59,12 +61,12 @@ impl Control {
             let is_there = |task: &&Arc<Task>| task.status.state != TaskState::Remove;
             let to_run = |id: &NodeId| tables.tasks_on(id).any(|task| task.desired <= TaskState::Running);
             let tasks = tables.tasks().by(Index::Project, name).filter(is_there);
-            let ids: SortedSet<&NodeId> = tasks.filter_map(|task| task.node.as_ref()).collect();
+            let ids: BTreeSet<&NodeId> = tasks.filter_map(|task| task.node.as_ref()).collect();
             let nodes = ids.into_iter().filter_map(|id| tables.get::<Node>(id));
             nodes
                 .filter(|node| node.status.state != NodeState::Down || to_run(&node.id))
                 .map(|n| (**n).clone())
-                .collect_vec()
+                .collect()
         })
     }
 
@@ -85,7 +87,7 @@ impl Control {
         let (sender, receiver) = mpsc::channel(64);
         let (store, cancel) = (self.inner.store.clone(), self.inner.cancel.clone());
         let ((), mut watch) = store.watch(|_| ());
-        self.inner.requests.start(async move {
+        self.inner.requests.spawn(async move {
             loop {
                 let wake = tokio::select! {
                     () = cancel.cancelled() => return,
@@ -101,7 +103,7 @@ impl Control {
                     .iter()
                     .flat_map(|commit| &commit.events)
                     .filter_map(|event| event.of::<Task>()?.1.map(|task| task_event(task)))
-                    .collect_vec();
+                    .collect();
                 for event in events {
                     if sender.send(event).await.is_err() {
                         return;
@@ -129,7 +131,7 @@ fn summary(tables: &Tables, name: &str) -> ProjectSummary {
         summary.config_files.clone_from(&origin.config_files);
     }
     // Only the newest task of each container counts.
-    let mut containers: SortedMap<&str, &Task> = SortedMap::new();
+    let mut containers: BTreeMap<&str, &Task> = BTreeMap::new();
     for task in tables.tasks().by(Index::Project, name) {
         let newest = containers.entry(&task.name).or_insert(task);
         if (task.meta.created, task.meta.version) > (newest.meta.created, newest.meta.version) {

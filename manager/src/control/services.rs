@@ -11,7 +11,6 @@ use hoist_proto::{
 };
 use hoist_scheduler::{Explanation, Snapshot};
 use hoist_store::{Kind, StoreError, Tables, Tx};
-use hoist_toolbox::Collect;
 
 use super::{Control, ControlError, devices, limits};
 use crate::{
@@ -44,9 +43,7 @@ pub enum RegistryAuthFrom {
 impl Control {
     /// Returns every service that is not being removed.
     pub fn services(&self) -> Vec<Arc<Service>> {
-        self.inner
-            .store
-            .view(|tables| tables.services().iter().filter(|service| is_kept(service)).cloned().collect_vec())
+        self.inner.store.view(|tables| tables.services().iter().filter(|service| is_kept(service)).cloned().collect())
     }
 
     /// Returns a service by its id, its name, or the beginning of its id.
@@ -56,12 +53,12 @@ impl Control {
 
     /// Returns all tasks.
     pub fn tasks(&self) -> Vec<Arc<Task>> {
-        self.inner.store.view(|tables| tables.tasks().iter().cloned().collect_vec())
+        self.inner.store.view(|tables| tables.tasks().iter().cloned().collect())
     }
 
     /// Returns the tasks of a service.
     pub fn tasks_of(&self, service: &ServiceId) -> Vec<Arc<Task>> {
-        self.inner.store.view(|tables| tables.tasks_of(service).cloned().collect_vec())
+        self.inner.store.view(|tables| tables.tasks_of(service).cloned().collect())
     }
 
     /// Returns the id of a node, found by its id, its host name, or the beginning of its id.

@@ -1,7 +1,6 @@
 //! Volumes that users remove by hand on a node.
 
 use hoist_proto::{id::NodeId, spec::ClusterVolume};
-use hoist_toolbox::Collect;
 
 use super::{Control, ControlError};
 
@@ -19,7 +18,7 @@ impl Control {
         self.inner
             .store
             .update(|tx| {
-                let found = tx.volumes().iter().filter(|volume| is_there(volume)).cloned().collect_vec();
+                let found: Vec<_> = tx.volumes().iter().filter(|volume| is_there(volume)).cloned().collect();
                 for volume in found {
                     if volume.noted && volume.nodes.len() == 1 {
                         tx.remove::<ClusterVolume>(&volume.id)?;

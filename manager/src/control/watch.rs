@@ -5,7 +5,7 @@ mod outcome;
 mod steady;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, BTreeSet, HashMap},
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
 };
@@ -16,7 +16,6 @@ use hoist_proto::{
     spec::{Health, Node, ProjectEvent, PublishedPort, ServiceReady, Task, TaskState},
 };
 use hoist_store::{Index, Store, Tables, Wake, Watch};
-use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 use tokio::{
     sync::{broadcast, mpsc},
     time::Instant,
@@ -46,16 +45,16 @@ pub(crate) struct Watcher {
     pub(crate) progress: broadcast::Receiver<ProgressEvent>,
     pub(crate) events: mpsc::Sender<ProjectEvent>,
     pub(crate) cancel: CancellationToken,
-    pub(crate) services: SortedSet<ServiceId>,
+    pub(crate) services: BTreeSet<ServiceId>,
     /// When the request began, before it changed anything.
     pub(crate) began: Timestamp,
-    told: SortedMap<TaskId, (Told, Arc<Task>)>,
+    told: BTreeMap<TaskId, (Told, Arc<Task>)>,
     /// Networks and volumes that agents removed or failed to remove, as `Network NAME`.
-    pub(crate) removed: SortedSet<String>,
+    pub(crate) removed: BTreeSet<String>,
     /// The project's networks and volumes; those of other projects are not reported.
-    resources: SortedSet<String>,
+    resources: BTreeSet<String>,
     /// Events already reported that concern no task, as resource and state.
-    heard: SortedSet<(String, String)>,
+    heard: BTreeSet<(String, String)>,
 }
 
 impl Watcher {
@@ -72,12 +71,12 @@ impl Watcher {
             progress,
             events,
             cancel,
-            services: SortedSet::new(),
+            services: BTreeSet::new(),
             began: store.clock().now(),
-            told: SortedMap::new(),
-            removed: SortedSet::new(),
-            resources: SortedSet::new(),
-            heard: SortedSet::new(),
+            told: BTreeMap::new(),
+            removed: BTreeSet::new(),
+            resources: BTreeSet::new(),
+            heard: BTreeSet::new(),
         }
     }
 
@@ -97,14 +96,14 @@ impl Watcher {
             let networks =
                 tables.networks().by(Index::Project, project).map(|one| format!("Network {}", one.spec.name));
             let volumes = tables.volumes().by(Index::Project, project).map(|one| format!("Volume {}", one.spec.name));
-            networks.chain(volumes).collect_vec()
+            networks.chain(volumes).collect::<Vec<_>>()
         }));
     }
 
     /// Reports changes until `outcome` says that the request has ended.
     pub(crate) async fn until(
         &mut self,
-        mut outcome: impl FnMut(&Tables, &SortedSet<String>) -> Outcome,
+        mut outcome: impl FnMut(&Tables, &BTreeSet<String>) -> Outcome,
     ) -> Result<(), Failure> {
         let (mut next, mut changed) = (Instant::now(), true);
         loop {
@@ -172,11 +171,10 @@ impl Watcher {
 
     async fn tell_changes(&mut self) {
         let services = &self.services;
-        let tasks: Vec<_> = self
-            .store
-            .view(|tables| services.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect_vec());
+        let tasks: Vec<_> =
+            self.store.view(|tables| services.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect());
         let mut lines = Vec::new();
-        let there: SortedSet<&TaskId> = tasks.iter().map(|task| &task.id).collect();
+        let there: BTreeSet<&TaskId> = tasks.iter().map(|task| &task.id).collect();
         // If several tasks used the same container one after the other, only the last one counts.
         let mut last: HashMap<_, Timestamp> = HashMap::new();
         for task in &tasks {
@@ -271,7 +269,7 @@ fn trouble(task: &Task) -> Option<String> {
 pub(crate) fn ready(tables: &Tables, services: &[ServiceId]) -> Vec<ServiceReady> {
     let one = |id: &ServiceId| {
         let service = tables.services().get(id)?;
-        let running = tables.tasks_of(id).filter(|task| task.status.state == TaskState::Running).collect_vec();
+        let running: Vec<_> = tables.tasks_of(id).filter(|task| task.status.state == TaskState::Running).collect();
         // In a cluster, a port published on one node is shown with that node's address; ports of the routing mesh are
         // open on every node.
         let published = |task: &&Arc<Task>| {
@@ -288,11 +286,11 @@ pub(crate) fn ready(tables: &Tables, services: &[ServiceId]) -> Vec<ServiceReady
             container_port: port.target,
             protocol: port.protocol,
         });
-        let mut ports = running.iter().flat_map(published).chain(mesh).collect_vec();
-        ports.order();
+        let mut ports: Vec<_> = running.iter().flat_map(published).chain(mesh).collect();
+        ports.sort();
         ports.dedup();
         let name = service.spec.compose.as_ref().map_or(&service.spec.name, |origin| &origin.service);
         Some(ServiceReady { name: name.clone(), tasks: running.len() as u32, ports })
     };
-    services.iter().filter_map(one).collect_vec()
+    services.iter().filter_map(one).collect()
 }

@@ -1,6 +1,6 @@
 //! Computes what a node has to do from the store, and sends its agent the differences.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
@@ -9,7 +9,6 @@ use hoist_proto::{
     wire::{AssignmentChange, AssignmentsMessage, assignment_change, assignments_message},
 };
 use hoist_store::{Kind, Object, Record, Store, Tables};
-use hoist_toolbox::{Collect, SortedMap};
 use tokio::sync::mpsc::Sender;
 use tokio_util::sync::CancellationToken;
 
@@ -22,12 +21,12 @@ use super::{
 /// Everything that an agent should hold.
 #[derive(Default)]
 struct Set {
-    tasks: SortedMap<TaskId, (Mark, Arc<Task>)>,
+    tasks: BTreeMap<TaskId, (Mark, Arc<Task>)>,
     others: Others,
 }
 
 /// The records that tasks need, each with its fingerprint.
-type Others = SortedMap<(Kind, String), (u64, Object)>;
+type Others = BTreeMap<(Kind, String), (u64, Object)>;
 
 /// The most changes in a message. Both ends of the connection keep buffers as large as the largest one.
 const AT_ONCE: usize = 32;
@@ -80,7 +79,7 @@ pub(super) async fn feed(
         changes: (first.others.values().map(|(_, object)| update(item(object))))
             .chain(first.tasks.values().map(|(_, task)| update(task_item(task))))
             .chain(topology.told())
-            .collect_vec(),
+            .collect(),
     };
     let mut sent = Sent::from(first);
     if sender.send(complete).await.is_err() {
@@ -122,7 +121,7 @@ pub(super) async fn feed(
                 kind: assignments_message::Kind::Incremental.into(),
                 applies_to: number.to_string(),
                 results_in: (number + 1).to_string(),
-                changes: changes.by_ref().take(AT_ONCE).collect_vec(),
+                changes: changes.by_ref().take(AT_ONCE).collect(),
             };
             number += 1;
             if sender.send(message).await.is_err() {
@@ -161,7 +160,7 @@ fn gone(id: &TaskId) -> assignment_change::Item {
         status: TaskStatus::default(),
         start_after: None,
         restarts: 0,
-        started_with: SortedMap::new(),
+        started_with: BTreeMap::new(),
         addresses: Vec::new(),
         devices: Vec::new(),
         signal: None,
@@ -200,7 +199,7 @@ fn difference(before: &Sent, now: &Set) -> Vec<AssignmentChange> {
     let others = others.map(|(_, (_, object))| update(item(object)));
     let tasks = now.tasks.iter().filter(|(id, (mark, _))| before.mark(id) != Some(*mark));
     let tasks = tasks.map(|(_, (_, task))| update(task_item(task)));
-    gone_tasks.chain(gone_others).chain(others).chain(tasks).collect_vec()
+    gone_tasks.chain(gone_others).chain(others).chain(tasks).collect()
 }
 
 /// Returns everything that a node has to know.

@@ -8,7 +8,6 @@ use hoist_proto::{
     wire::AttachRequest,
 };
 use hoist_store::{Index, Store, StoreError, Tables, Wake};
-use hoist_toolbox::Collect;
 use tonic::Status;
 
 use super::unavailable;
@@ -64,8 +63,7 @@ pub(super) async fn attach(store: &Store, node: &NodeId, asked: AttachRequest) -
         .update(|tx| {
             // An earlier run of the container may have left an attachment, if its end was not reported.
             let same = |other: &Attachment| other.container == asked.container && other.network == attachment.network;
-            let old: Vec<AttachmentId> =
-                of_node(tx, node).filter(|other| same(other)).map(|o| o.id.clone()).collect_vec();
+            let old: Vec<AttachmentId> = of_node(tx, node).filter(|other| same(other)).map(|o| o.id.clone()).collect();
             for old in old {
                 tx.remove::<Attachment>(&old)?;
             }
@@ -111,7 +109,7 @@ pub(super) async fn detach(store: &Store, node: &NodeId, container: &str, networ
                 || tables.networks().get(&attachment.network).is_some_and(|n| n.spec.name == network)
         };
         let all = of_node(tables, node).filter(|attachment| attachment.container == container && named(attachment));
-        all.map(|attachment| attachment.id.clone()).collect_vec()
+        all.map(|attachment| attachment.id.clone()).collect()
     });
     remove(store, gone).await
 }
@@ -120,7 +118,7 @@ pub(super) async fn detach(store: &Store, node: &NodeId, container: &str, networ
 pub(super) async fn keep(store: &Store, node: &NodeId, containers: &[String]) -> Result<(), StoreError> {
     let gone = store.view(|tables| {
         let all = of_node(tables, node).filter(|attachment| !containers.contains(&attachment.container));
-        all.map(|attachment| attachment.id.clone()).collect_vec()
+        all.map(|attachment| attachment.id.clone()).collect()
     });
     remove(store, gone).await
 }

@@ -15,6 +15,7 @@ mod status;
 mod topology;
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -33,7 +34,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Store, StoreError};
-use hoist_toolbox::{Collect, SortedMap, SortedSet, json};
+use hoist_toolbox::json;
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
@@ -66,11 +67,11 @@ pub(crate) struct Inner {
     pub(crate) store: Store,
     progress: Progress,
     uses: Uses,
-    sessions: Mutex<SortedMap<SessionId, Session>>,
+    sessions: Mutex<BTreeMap<SessionId, Session>>,
     /// Nodes that have called although they are recorded as late or down.
-    returned: Mutex<SortedSet<NodeId>>,
+    returned: Mutex<BTreeSet<NodeId>>,
     /// In a simulation, the nodes whose machines do not answer.
-    lost: Mutex<SortedSet<NodeId>>,
+    lost: Mutex<BTreeSet<NodeId>>,
     changed: tokio::sync::Notify,
     router: router::Router,
     leadership: Leadership,
@@ -106,7 +107,7 @@ impl Dispatcher {
     }
 
     /// Sets the nodes whose machines do not answer. For simulations, which have no kernels to ask.
-    pub fn simulate_lost(&self, nodes: SortedSet<NodeId>) {
+    pub fn simulate_lost(&self, nodes: BTreeSet<NodeId>) {
         *self.inner.lost.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
     }
 
@@ -171,7 +172,7 @@ impl Dispatcher {
         DispatcherServer::new(self.clone()).max_decoding_message_size(64 << 20)
     }
 
-    fn sessions(&self) -> std::sync::MutexGuard<'_, SortedMap<SessionId, Session>> {
+    fn sessions(&self) -> std::sync::MutexGuard<'_, BTreeMap<SessionId, Session>> {
         self.inner.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -277,7 +278,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     async fn attach(&self, request: Request<AttachRequest>) -> Answer<AttachResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let addresses = attach::attach(&self.inner.store, &node, request.into_inner()).await?;
-        Ok(Response::new(AttachResponse { addresses: addresses.iter().map(ToString::to_string).collect_vec() }))
+        Ok(Response::new(AttachResponse { addresses: addresses.iter().map(ToString::to_string).collect() }))
     }
 
     async fn detach(&self, request: Request<DetachRequest>) -> Answer<DetachResponse> {

@@ -1,13 +1,12 @@
 //! Gives up tasks whose node has been gone for too long.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
     spec::{Node, NodeState},
 };
 use hoist_store::{Store, StoreError, Tables};
-use hoist_toolbox::{Collect, SortedMap};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -20,7 +19,7 @@ const LOOK: Duration = Duration::from_secs(60);
 /// Gives up the tasks of nodes that have been down for a day while this manager led; runs until cancelled. It uses a
 /// monotonic clock, which nobody can set.
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
-    let mut down: SortedMap<NodeId, Instant> = SortedMap::new();
+    let mut down: BTreeMap<NodeId, Instant> = BTreeMap::new();
     loop {
         tokio::select! {
             biased;
@@ -30,7 +29,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
         let now = Instant::now();
         let are_down = store.view(|tables| {
             let is_down = |node: &&std::sync::Arc<Node>| node.status.state == NodeState::Down;
-            tables.nodes().iter().filter(is_down).map(|node| node.id.clone()).collect_vec()
+            tables.nodes().iter().filter(is_down).map(|node| node.id.clone()).collect::<Vec<_>>()
         });
         down.retain(|id, _| are_down.contains(id));
         for id in are_down {
@@ -38,7 +37,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
         }
         let for_good = |tables: &Tables| {
             let late = down.iter().filter(|(_, since)| now - **since >= PATIENCE).map(|(id, _)| id);
-            late.filter(|id| tables.tasks_on(id).any(|task| !task.status.state.is_final())).cloned().collect_vec()
+            late.filter(|id| tables.tasks_on(id).any(|task| !task.status.state.is_final())).cloned().collect::<Vec<_>>()
         };
         if store.view(for_good).is_empty() {
             continue;

@@ -2,6 +2,7 @@
 //! commit depends on its changes and not on the number of nodes.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     ops::Bound,
     sync::{Arc, Mutex, PoisonError},
 };
@@ -11,7 +12,6 @@ use hoist_proto::{
     spec::{Attachment, Cluster, Config, Node, Secret, Service, Task, TaskState},
 };
 use hoist_store::{Commit, Event, Kind, Object, Store, Tables, Wake};
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep_until},
@@ -55,9 +55,9 @@ pub(super) struct Router {
 
 #[derive(Debug, Default)]
 struct Boxes {
-    of: SortedMap<NodeId, Vec<Arc<Letterbox>>>,
+    of: BTreeMap<NodeId, Vec<Arc<Letterbox>>>,
     /// The nodes on each network that spans nodes.
-    on: SortedMap<NetworkId, SortedSet<NodeId>>,
+    on: BTreeMap<NetworkId, BTreeSet<NodeId>>,
     /// Whether a service uses the routing mesh, which puts every node on its network.
     meshed: bool,
 }
@@ -90,7 +90,7 @@ impl Mail {
 
     /// Subscribes the stream to changes on these networks, in place of those that the node was on before. Has to be
     /// called while the tables that the stream reports are being read, so that nothing is missed in between.
-    pub(super) fn follow(&self, before: &SortedSet<NetworkId>, now: &SortedSet<NetworkId>) {
+    pub(super) fn follow(&self, before: &BTreeSet<NetworkId>, now: &BTreeSet<NetworkId>) {
         let mut boxes = self.router.boxes();
         for network in before.difference(now) {
             boxes.leave(network, &self.node);
@@ -138,7 +138,7 @@ impl Boxes {
             *news = News { heard, ..News::everything() };
         };
         let next = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let nodes = self.of.range::<NodeId, _>(next).take(SWEPT).collect_vec();
+        let nodes: Vec<_> = self.of.range::<NodeId, _>(next).take(SWEPT).collect();
         nodes.iter().flat_map(|(_, letterboxes)| *letterboxes).for_each(|letterbox| put(letterbox, &look));
         nodes.get(SWEPT - 1).map(|(node, _)| (*node).clone())
     }
@@ -150,7 +150,7 @@ impl Boxes {
     /// Notifies the streams that the commits concern.
     fn route(&mut self, tables: &Tables, commits: &[Arc<Commit>]) {
         let events = || commits.iter().flat_map(|commit| &commit.events);
-        let mut own: SortedSet<&NodeId> = SortedSet::new();
+        let mut own: BTreeSet<&NodeId> = BTreeSet::new();
         let (mut all_own, mut all_sessions) = (false, false);
         for event in events() {
             if let Some((before, after)) = event.of::<Task>() {

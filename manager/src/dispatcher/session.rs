@@ -9,7 +9,6 @@ use hoist_proto::{
     spec::{Node, NodeDescription, NodeState},
 };
 use hoist_store::{StoreError, Tables};
-use hoist_toolbox::{Collect, task::InSet};
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -157,7 +156,7 @@ impl Dispatcher {
         let returned = std::mem::take(&mut *self.inner.returned.lock().unwrap_or_else(PoisonError::into_inner));
         let is_known = |tables: &Tables, id: &NodeId| tables.get::<Node>(id).is_some();
         let returned = returned.into_iter().filter(|id| self.inner.store.view(|tables| is_known(tables, id)));
-        self.mark(returned.collect_vec(), |node, now| {
+        self.mark(returned.collect(), |node, now| {
             node.status.late = false;
             if node.status.state != NodeState::Ready {
                 node.status.state = NodeState::Ready;
@@ -213,8 +212,7 @@ impl Dispatcher {
             }
             let now = Instant::now();
             if managers_look.take_if(|at| *at <= now).is_some() {
-                let managers: Vec<NodeId> =
-                    self.silent().into_iter().filter(|id| self.is_silent_manager(id)).collect_vec();
+                let managers: Vec<NodeId> = self.silent().into_iter().filter(|id| self.is_silent_manager(id)).collect();
                 self.probe(&managers, &mut probes);
             }
             if first_look.take_if(|at| *at <= now).is_some() {
@@ -243,11 +241,11 @@ impl Dispatcher {
 
     /// Returns the nodes that have not called since this manager began to lead.
     fn silent(&self) -> Vec<NodeId> {
-        let called: Vec<NodeId> = self.sessions().values().map(|session| session.node.clone()).collect_vec();
+        let called: Vec<NodeId> = self.sessions().values().map(|session| session.node.clone()).collect();
         let silent = |node: &Node| node.status.state == NodeState::Unknown && !called.contains(&node.id);
         self.inner
             .store
-            .view(|tables| tables.nodes().iter().filter(|node| silent(node)).map(|node| node.id.clone()).collect_vec())
+            .view(|tables| tables.nodes().iter().filter(|node| silent(node)).map(|node| node.id.clone()).collect())
     }
 
     /// Returns whether a node is another manager, and has not called since this one began to lead.
@@ -264,7 +262,7 @@ impl Dispatcher {
         if self.inner.callers == Callers::Own {
             let lost = self.inner.lost.lock().unwrap_or_else(PoisonError::into_inner);
             for id in nodes.iter().filter(|id| lost.contains(*id)).cloned() {
-                probes.start(async move {
+                probes.spawn(async move {
                     tokio::time::sleep(probe::IN_VAIN).await;
                     (id, false)
                 });
@@ -275,7 +273,7 @@ impl Dispatcher {
             let address = self.inner.store.view(|tables| tables.get::<Node>(id).map(|node| node.address.clone()));
             if let Some(address) = address.filter(|address| !address.is_empty()) {
                 let id = id.clone();
-                probes.start(async move { (id, probe::answers(&address).await) });
+                probes.spawn(async move { (id, probe::answers(&address).await) });
             }
         }
     }

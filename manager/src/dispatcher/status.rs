@@ -7,7 +7,7 @@ use hoist_proto::{
     wire::TaskStatusUpdate,
 };
 use hoist_store::{Store, StoreError};
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use tonic::Status;
 
 pub(crate) fn decode(updates: Vec<TaskStatusUpdate>) -> Result<Vec<(TaskId, TaskStatus)>, Status> {
@@ -19,7 +19,7 @@ pub(crate) fn decode(updates: Vec<TaskStatusUpdate>) -> Result<Vec<(TaskId, Task
                 .map_err(|err| Status::invalid_argument(format!("malformed status of task {id}: {err}")))?;
             Ok((id, status))
         })
-        .try_collect_vec()
+        .collect()
 }
 
 /// Writes statuses of the node's own tasks.

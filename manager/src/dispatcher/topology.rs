@@ -2,7 +2,10 @@
 //!
 //! Each member and each virtual service is sent separately, so that the size of an update depends on the change.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use hoist_proto::{
     id::{AttachmentId, NetworkId, NodeId, ServiceId, TaskId},
@@ -13,7 +16,6 @@ use hoist_proto::{
     wire::{AssignmentChange, assignment_change},
 };
 use hoist_store::{Event, Index, Tables};
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use super::json;
 use crate::{networks::mesh, tasks::holds_addresses};
@@ -27,21 +29,21 @@ const BY_HAND: &str = "attachment-";
 #[derive(Debug, Default)]
 pub(super) struct Topology {
     /// The node's networks that span nodes.
-    networks: SortedSet<NetworkId>,
-    members: SortedMap<(NetworkId, String), NetworkMember>,
-    services: SortedMap<(NetworkId, ServiceId), VirtualService>,
+    networks: BTreeSet<NetworkId>,
+    members: BTreeMap<(NetworkId, String), NetworkMember>,
+    services: BTreeMap<(NetworkId, ServiceId), VirtualService>,
 }
 
 /// Records that may differ from what was sent.
 #[derive(Debug, Default)]
 pub(super) struct Stale {
     everything: bool,
-    tasks: SortedSet<TaskId>,
-    services: SortedSet<ServiceId>,
+    tasks: BTreeSet<TaskId>,
+    services: BTreeSet<ServiceId>,
     /// Nodes' own addresses on the routing mesh.
-    nodes: SortedSet<NodeId>,
+    nodes: BTreeSet<NodeId>,
     /// Containers that were attached by hand.
-    attachments: SortedSet<AttachmentId>,
+    attachments: BTreeSet<AttachmentId>,
 }
 
 impl Stale {
@@ -64,9 +66,9 @@ pub(super) fn stale<'a>(
     tables: &Tables,
     mesh: Option<&NetworkId>,
     events: impl Iterator<Item = &'a Event>,
-) -> SortedMap<NetworkId, Stale> {
-    let mut all = SortedMap::<NetworkId, Stale>::new();
-    let note_task = |all: &mut SortedMap<NetworkId, Stale>, task: &Task| {
+) -> BTreeMap<NetworkId, Stale> {
+    let mut all = BTreeMap::<NetworkId, Stale>::new();
+    let note_task = |all: &mut BTreeMap<NetworkId, Stale>, task: &Task| {
         for given in &task.addresses {
             all.entry(given.network.clone()).or_default().tasks.insert(task.id.clone());
         }
@@ -124,29 +126,24 @@ pub(super) fn is_meshed(tables: &Tables) -> bool {
 
 impl Topology {
     /// The node's networks that span nodes, as of the last refresh.
-    pub(super) fn networks(&self) -> &SortedSet<NetworkId> {
+    pub(super) fn networks(&self) -> &BTreeSet<NetworkId> {
         &self.networks
     }
 
     /// Returns everything, for the first message.
     pub(super) fn told(&self) -> Vec<AssignmentChange> {
         let services = self.services.values().map(|service| change(service_item(service), false));
-        services.chain(self.members.values().map(|member| change(member_item(member), false))).collect_vec()
+        services.chain(self.members.values().map(|member| change(member_item(member), false))).collect()
     }
 
     /// Updates itself from the tables, and returns the changes to send. `own` are the networks of the node's tasks.
-    pub(super) fn refresh(
-        &mut self,
-        tables: &Tables,
-        own: SortedSet<NetworkId>,
-        stale: Stale,
-    ) -> Vec<AssignmentChange> {
+    pub(super) fn refresh(&mut self, tables: &Tables, own: BTreeSet<NetworkId>, stale: Stale) -> Vec<AssignmentChange> {
         let mut changes = Vec::new();
         let (mut tasks, mut services, mut nodes) = (stale.tasks, stale.services, stale.nodes);
         let mut attachments = stale.attachments;
         let mesh = mesh::network(tables).map(|network| network.id.clone());
         let come: Vec<NetworkId> =
-            own.iter().filter(|id| stale.everything || !self.networks.contains(*id)).cloned().collect_vec();
+            own.iter().filter(|id| stale.everything || !self.networks.contains(*id)).cloned().collect();
         if stale.everything {
             for (_, id) in self.members.keys() {
                 match (id.strip_prefix(NODE), id.strip_prefix(BY_HAND)) {
@@ -168,11 +165,11 @@ impl Topology {
         }
         self.networks = own;
         let left = |id: &NetworkId| !self.networks.contains(id);
-        let gone = self.members.keys().filter(|(network, _)| left(network)).cloned().collect_vec();
+        let gone: Vec<_> = self.members.keys().filter(|(network, _)| left(network)).cloned().collect();
         for key in gone {
             changes.extend(self.members.remove(&key).map(|member| change(member_item(&member), true)));
         }
-        let gone = self.services.keys().filter(|(network, _)| left(network)).cloned().collect_vec();
+        let gone: Vec<_> = self.services.keys().filter(|(network, _)| left(network)).cloned().collect();
         for key in gone {
             changes.extend(self.services.remove(&key).map(|service| change(service_item(&service), true)));
         }
@@ -252,7 +249,7 @@ fn key_of(tables: &Tables, node: &Node, network: &NetworkId) -> Option<String> {
 
 /// Updates one entry to its present value, and adds the difference to `changes`.
 fn differ<K: Ord, V: PartialEq>(
-    told: &mut SortedMap<K, V>,
+    told: &mut BTreeMap<K, V>,
     key: K,
     now: Option<V>,
     item: impl Fn(&V) -> assignment_change::Item,
@@ -282,7 +279,7 @@ fn service_item(service: &VirtualService) -> assignment_change::Item {
 }
 
 /// The networks that span nodes on which a node has tasks that have not ended.
-pub(super) fn networks_of(tables: &Tables, node: &NodeId) -> SortedSet<NetworkId> {
+pub(super) fn networks_of(tables: &Tables, node: &NodeId) -> BTreeSet<NetworkId> {
     let tasks = tables.tasks_on(node).filter(|task| holds_addresses(task) && task.status.state >= TaskState::Assigned);
     let own = tasks.flat_map(|task| task.addresses.iter().map(|given| given.network.clone()));
     // Every node is on the routing mesh as soon as a service uses it.

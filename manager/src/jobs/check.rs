@@ -1,5 +1,7 @@
 //! Checks of a job, and of the queue's rules, that need no other job.
 
+use std::collections::BTreeSet;
+
 use hoist_proto::{
     protocol::Protocol,
     signal::Signal,
@@ -9,7 +11,6 @@ use hoist_proto::{
 use hoist_queue::Never;
 use hoist_scheduler::Constraint;
 use hoist_store::{Tables, Tx};
-use hoist_toolbox::{Collect, SortedSet};
 
 use super::{Refusal, View, is_admin};
 use crate::protocol_version;
@@ -35,7 +36,7 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), R
     constraints(&spec.constraints)?;
     devices(spec)?;
     spec.tasks = spec.tasks.max(1);
-    let numbers: Vec<u64> = tx.jobs().iter().map(|job| job.number).collect_vec();
+    let numbers: Vec<u64> = tx.jobs().iter().map(|job| job.number).collect();
     if let Some(unknown) = spec.depends.iter().find(|needed| !numbers.contains(&needed.job)) {
         return Err(Refusal::NoSuchJob(unknown.job.to_string()));
     }
@@ -168,7 +169,7 @@ fn constraints(texts: &[String]) -> Result<(), Refusal> {
 }
 
 pub(crate) fn check_rules(spec: &QueueSpec) -> Result<(), Refusal> {
-    let mut names = SortedSet::new();
+    let mut names = BTreeSet::new();
     for partition in &spec.partitions {
         if partition.name.is_empty() || !names.insert(&partition.name) {
             return Err(Refusal::invalid(format!("partition {:?} needs a unique name", partition.name)));

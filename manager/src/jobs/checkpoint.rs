@@ -10,7 +10,6 @@ use hoist_proto::{
     spec::{CheckpointOutcome, Job, Task},
 };
 use hoist_store::{StoreError, Tables, Tx};
-use hoist_toolbox::Collect;
 
 /// The checkpoint of an attempt that has ended.
 #[derive(Debug, Default)]
@@ -24,7 +23,7 @@ pub(crate) struct Kept {
 }
 
 fn tasks(tables: &Tables, job: &Job) -> Vec<Arc<Task>> {
-    job.status.service.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect_vec()
+    job.status.service.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect()
 }
 
 /// Requests a checkpoint from the tasks when they are stopped.

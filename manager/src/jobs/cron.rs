@@ -3,7 +3,6 @@
 use std::{fmt, str::FromStr};
 
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::Collect;
 use jiff::{ToSpan, civil::DateTime, tz::TimeZone};
 
 /// A schedule without any date in this many years never matches.
@@ -63,7 +62,7 @@ impl FromStr for Schedule {
             fields => fields,
         }
         .split_whitespace()
-        .collect_vec();
+        .collect();
         let [minute, hour, day, month, weekday] = fields[..] else {
             return Err(Malformed(format!(
                 "schedule {text:?} has {} fields, not the five of cron: minute, hour, day of the month, month, day of the \

@@ -7,7 +7,6 @@ use hoist_proto::{
     spec::{ClusterNetwork, DeviceUse, Job, JobState, Lifecycle, Queue, Service},
 };
 use hoist_store::{StoreError, Tx};
-use hoist_toolbox::Collect;
 
 use super::{JOB, account, checkpoint};
 
@@ -94,7 +93,7 @@ fn drop_network(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
     let of_job = |network: &ClusterNetwork| {
         network.spec.labels.get(JOB).is_some_and(|id| id == job.id.as_str()) && !network.removing
     };
-    let networks = tx.networks().iter().filter(|n| of_job(n)).map(|n| n.id.clone()).collect_vec();
+    let networks: Vec<_> = tx.networks().iter().filter(|n| of_job(n)).map(|n| n.id.clone()).collect();
     for id in networks {
         tx.modify::<ClusterNetwork>(&id, |network| network.removing = true)?;
     }

@@ -1,11 +1,14 @@
 //! The nodes' devices, and the jobs' requests for them, as the queue counts them.
 
-use std::{collections::HashMap, hash::Hash, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    hash::Hash,
+    sync::Arc,
+};
 
 use hoist_choice::{Request, StandIns, Which, offer, stand_ins};
 use hoist_proto::spec::{AssignedDevice, DeviceKind, DeviceRequest, JobResources, Node};
 use hoist_queue::{Choice, Machine, Pick, Room, Want};
-use hoist_toolbox::{Collect, SortedSet};
 
 /// The device requests of all jobs, without duplicates.
 #[derive(Debug, Default)]
@@ -45,7 +48,7 @@ impl Wants {
     }
 
     pub(crate) fn all(&self) -> Vec<Want> {
-        self.requests.iter().map(want).collect_vec()
+        self.requests.iter().map(want).collect()
     }
 }
 
@@ -54,7 +57,7 @@ fn want(request: &DeviceRequest) -> Want {
     // Several names may mean one device, so a request by name counts as one choice, weighted by the number of names.
     let (count, devices) = match &looked_at.which {
         Which::Count(count) => (*count, 1),
-        Which::Names(names) => (1, names.iter().collect::<SortedSet<_>>().len()),
+        Which::Names(names) => (1, names.iter().collect::<BTreeSet<_>>().len()),
         Which::All => (1, 1),
     };
     let part = looked_at.share.map_or(1.0, |share| share.fraction);
@@ -112,7 +115,7 @@ impl Machines {
                 kinds.iter().flat_map(|kind| kind.devices.iter().map(|one| (kind.name.clone(), one.name.clone())));
             machines.places.push(names.enumerate().map(|(place, name)| (name, place)).collect());
             let shares = kinds.iter().flat_map(|kind| kind.devices.iter().map(|one| one.shares.max(1)));
-            machines.shares.push(shares.collect_vec());
+            machines.shares.push(shares.collect());
         }
         machines
     }
@@ -134,7 +137,7 @@ impl Machines {
     pub(crate) fn usable(&self, node: &Node, place: usize) -> Vec<u32> {
         let devices = node.description.devices.iter().flat_map(|kind| &kind.devices);
         let shares = self.shares.get(place).into_iter().flatten();
-        devices.zip(shares).map(|(device, shares)| if device.set_aside.is_some() { 0 } else { *shares }).collect_vec()
+        devices.zip(shares).map(|(device, shares)| if device.set_aside.is_some() { 0 } else { *shares }).collect()
     }
 
     /// Adds the shares of a device that are in use; `None` is the whole device.
@@ -176,7 +179,7 @@ fn machine(kinds: &[DeviceKind], wants: &Wants, stand_ins: StandIns) -> Machine 
     let place = |kind: usize, device: usize| first.get(kind).copied().unwrap_or(0) + device;
     let choices = |request: &DeviceRequest| {
         let offer = offer(kinds, request, stand_ins).unwrap_or_default();
-        offer.alternatives.iter().map(|one| Choice::of(one, place)).collect_vec()
+        offer.alternatives.iter().map(|one| Choice::of(one, place)).collect::<Vec<Choice>>()
     };
     let most = |request: &DeviceRequest| {
         let all = DeviceRequest { count: Some(-1), device_ids: Vec::new(), ..request.clone() };
@@ -184,16 +187,16 @@ fn machine(kinds: &[DeviceKind], wants: &Wants, stand_ins: StandIns) -> Machine 
         u32::try_from(most).unwrap_or(u32::MAX)
     };
     Machine {
-        shares: kinds.iter().flat_map(|kind| kind.devices.iter().map(|device| device.shares.max(1))).collect_vec(),
+        shares: kinds.iter().flat_map(|kind| kind.devices.iter().map(|device| device.shares.max(1))).collect(),
         links: links(kinds),
-        offers: wants.requests.iter().map(choices).collect_vec(),
-        most: wants.requests.iter().map(most).collect_vec(),
+        offers: wants.requests.iter().map(choices).collect(),
+        most: wants.requests.iter().map(most).collect(),
     }
 }
 
 /// Returns how near the devices are to each other (greater is nearer); empty if nothing is known.
 fn links(kinds: &[DeviceKind]) -> Vec<Vec<u32>> {
-    let devices = kinds.iter().flat_map(|kind| kind.devices.iter().map(move |one| (&kind.name, one))).collect_vec();
+    let devices: Vec<_> = kinds.iter().flat_map(|kind| kind.devices.iter().map(move |one| (&kind.name, one))).collect();
     if devices.iter().all(|(_, device)| device.facts.links.is_empty()) {
         return Vec::new();
     }
@@ -202,9 +205,9 @@ fn links(kinds: &[DeviceKind]) -> Vec<Vec<u32>> {
             let link = one.1.facts.links.get(&other.1.name).filter(|_| one.0 == other.0);
             link.copied().unwrap_or(0)
         };
-        devices.iter().map(near).collect_vec()
+        devices.iter().map(near).collect()
     };
-    devices.iter().map(of).collect_vec()
+    devices.iter().map(of).collect()
 }
 
 fn looks(kinds: &[DeviceKind], named: bool) -> Looks<'_> {
@@ -223,12 +226,12 @@ fn looks(kinds: &[DeviceKind], named: bool) -> Looks<'_> {
                         let facts = &device.facts;
                         let names = device.aliases.iter().chain([&device.name]).map(String::as_str);
                         let text = [&*facts.driver_version, &*facts.compute, &*facts.mig_profile];
-                        let names = if named { names.collect_vec() } else { Vec::new() };
+                        let names = if named { names.collect() } else { Vec::new() };
                         (device.shares, &*facts.model, facts.memory, text, names)
                     })
-                    .collect_vec(),
+                    .collect(),
             })
-            .collect_vec(),
+            .collect(),
         links: links(kinds),
     }
 }

@@ -7,7 +7,6 @@ use hoist_proto::{
     spec::{ArrayBounds, ArrayIndex, Caller, Job, JobRequest, JobStatus, Meta, Queue, QueueSpec, Submitted},
 };
 use hoist_store::{Tables, Tx};
-use hoist_toolbox::Collect;
 
 use super::{Refusal, check, check_priority, limits};
 
@@ -29,7 +28,7 @@ pub(crate) fn submit(tx: &mut Tx<'_>, caller: &Caller, request: &JobRequest) -> 
     let number = next_number(tx)?;
     let indices: Vec<_> = match array {
         Some(array) => {
-            array.indices.iter().map(|index| Some(ArrayIndex { index: *index, at_once: array.at_once })).collect_vec()
+            array.indices.iter().map(|index| Some(ArrayIndex { index: *index, at_once: array.at_once })).collect()
         }
         None => vec![None],
     };

@@ -1,6 +1,9 @@
 //! Builds the input of each pass of the queue from the tables.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 use hoist_proto::{
     clock::Timestamp,
@@ -17,7 +20,6 @@ use hoist_queue::{
 };
 use hoist_scheduler::{Constraint, holds_devices, never_met};
 use hoist_store::Tables;
-use hoist_toolbox::{Collect, Order, SortedMap};
 
 use super::{
     account::usage_of,
@@ -65,15 +67,15 @@ impl View {
         let empty = QueueSpec::default();
         let queue = tables.queue();
         let spec = queue.map_or(&empty, |queue| &queue.spec);
-        let nodes: Vec<Arc<Node>> = tables.nodes().iter().cloned().collect_vec();
+        let nodes: Vec<Arc<Node>> = tables.nodes().iter().cloned().collect();
         let mut specs = spec.partitions.clone();
         if specs.is_empty() {
             specs.push(default_partition());
         }
-        let partitions = specs.iter().map(|spec| (partition(spec), members(&nodes, &spec.constraints))).collect_vec();
-        let mut open: Vec<&Arc<Job>> = tables.jobs().iter().filter(|job| !job.status.state.is_final()).collect_vec();
+        let partitions = specs.iter().map(|spec| (partition(spec), members(&nodes, &spec.constraints))).collect();
+        let mut open: Vec<&Arc<Job>> = tables.jobs().iter().filter(|job| !job.status.state.is_final()).collect();
         // Jobs that were submitted at the same time are ordered by number.
-        open.order_by_key(|job| (job.number, job.array.map(|array| array.index)));
+        open.sort_by_key(|job| (job.number, job.array.map(|array| array.index)));
         let mut wants = Wants::default();
         for spec in open.iter().map(|job| &*job.spec).chain(new) {
             wants.add(&spec.each);
@@ -109,9 +111,9 @@ impl View {
         let node = &self.nodes[placement.node];
         let of = |task: u32| {
             let picks = placement.picks.iter().filter(|pick| pick.task == task);
-            picks.filter_map(|pick| self.machines.assigned(node, placement.node, pick)).collect_vec()
+            picks.filter_map(|pick| self.machines.assigned(node, placement.node, pick)).collect()
         };
-        (0..placement.tasks).map(of).collect_vec()
+        (0..placement.tasks).map(of).collect()
     }
 
     /// Returns the input of [`hoist_queue::plan`].
@@ -148,7 +150,7 @@ impl View {
         }
         // For requests with more than a number of devices, the scheduler can give a better reason.
         let nodes = self.nodes.iter().zip(members).filter(|(_, member)| **member).map(|(node, _)| &**node);
-        let why = never_met(&spec.each.all_requests(), &nodes.collect_vec());
+        let why = never_met(&spec.each.all_requests(), &nodes.collect::<Vec<_>>());
         Some(why.map_or(reason, |reason| Never { reason, nearest: None }))
     }
 
@@ -156,7 +158,7 @@ impl View {
     pub(crate) fn partition(&self, name: Option<&str>) -> Result<usize, String> {
         let Some(name) = name else { return Ok(0) };
         self.specs.iter().position(|spec| spec.name == name).ok_or_else(|| {
-            let names = self.specs.iter().map(|spec| spec.name.as_str()).collect_vec();
+            let names: Vec<_> = self.specs.iter().map(|spec| spec.name.as_str()).collect();
             format!("no such partition: {name:?}; there are {}", names.join(", "))
         })
     }
@@ -290,7 +292,7 @@ impl View {
 
     /// Returns the resources that the job's tasks hold, by node.
     fn placements(&self, tables: &Tables, job: &Job) -> Vec<Placement> {
-        let mut on: SortedMap<usize, Placement> = SortedMap::new();
+        let mut on: BTreeMap<usize, Placement> = BTreeMap::new();
         let place = |id: &NodeId| self.place_of(id);
         for node in job.status.nodes.iter().filter_map(place) {
             let placement = on.entry(node).or_insert_with(|| Placement { node, ..Placement::default() });
@@ -309,7 +311,7 @@ impl View {
         if job.spec.layout == JobLayout::WholeNodes {
             on.values_mut().for_each(|placement| placement.takes = self.lab.nodes()[placement.node].total.clone());
         }
-        on.into_values().collect_vec()
+        on.into_values().collect()
     }
 }
 
@@ -320,9 +322,9 @@ fn partition(spec: &PartitionSpec) -> Partition {
 
 /// Returns for each node whether it meets all constraints. Malformed constraints are refused when they are written.
 fn members(nodes: &[Arc<Node>], constraints: &[String]) -> Vec<bool> {
-    let constraints: Vec<Option<Constraint>> = constraints.iter().map(|text| text.parse().ok()).collect_vec();
+    let constraints: Vec<Option<Constraint>> = constraints.iter().map(|text| text.parse().ok()).collect();
     let meets = |node: &Node| constraints.iter().all(|one| one.as_ref().is_some_and(|one| one.met_by(node)));
-    nodes.iter().map(|node| meets(node)).collect_vec()
+    nodes.iter().map(|node| meets(node)).collect()
 }
 
 fn bookings(spec: &QueueSpec, nodes: &[Arc<Node>]) -> Vec<Booking> {
@@ -334,13 +336,13 @@ fn bookings(spec: &QueueSpec, nodes: &[Arc<Node>]) -> Vec<Booking> {
                 .iter()
                 .enumerate()
                 .filter_map(|(place, member)| member.then_some(place))
-                .collect_vec(),
+                .collect(),
             from: millis(reservation.from),
             until: millis(reservation.until),
             users: reservation.users.clone(),
             projects: reservation.projects.clone(),
         })
-        .collect_vec()
+        .collect()
 }
 
 /// Returns the nodes' resources, and how much of them is free of everything but jobs.
@@ -349,7 +351,7 @@ fn lab(tables: &Tables, nodes: &[Arc<Node>], machines: &Machines, wants: &Wants)
         let description = &node.description;
         let amount = Amount { nano_cpus: description.nano_cpus, memory: description.memory };
         let total = Room { amount, parts: machines.usable(node, place) };
-        let others = tables.tasks_on(&node.id).filter(|task| !is_of_job(tables, task)).collect_vec();
+        let others = tables.tasks_on(&node.id).filter(|task| !is_of_job(tables, task)).collect::<Vec<_>>();
         let mut taken = Room::default();
         for task in others.iter().filter(|task| !task.status.state.is_final() && !task.desired.is_final()) {
             taken.amount = taken.amount.plus(&held(task));
@@ -369,7 +371,7 @@ fn lab(tables: &Tables, nodes: &[Arc<Node>], machines: &Machines, wants: &Wants)
         let name = node.called().to_owned();
         hoist_queue::Node { name, total, free, ready, machine: machines.machine(place) }
     };
-    let states = nodes.iter().enumerate().map(state).collect_vec();
+    let states = nodes.iter().enumerate().map(state).collect();
     Lab::new(wants.all(), machines.all(), states)
 }
 

@@ -1,5 +1,7 @@
 //! The routing mesh: its network, the nodes' own addresses on it, and which service holds which port.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::{
     id::{NetworkId, NodeId, ServiceId},
     protocol::Protocol as Version,
@@ -9,7 +11,6 @@ use hoist_proto::{
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::is_cluster;
 
@@ -73,7 +74,7 @@ pub(crate) fn ensure(tx: &mut Tx<'_>) -> Result<(), StoreError> {
 /// Removes the nodes' addresses on the mesh's network, so that they get new ones on the next one.
 pub(crate) fn forget(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let with: Vec<NodeId> =
-        tx.nodes().iter().filter(|node| !node.mesh_addresses().is_empty()).map(|node| node.id.clone()).collect_vec();
+        tx.nodes().iter().filter(|node| !node.mesh_addresses().is_empty()).map(|node| node.id.clone()).collect();
     for id in with {
         tx.modify::<Node>(&id, |node| (node.mesh_address, node.mesh_address6) = (None, None))?;
     }
@@ -104,8 +105,8 @@ fn wanted(spec: &ServiceSpec) -> Vec<(Protocol, Option<u16>, u16)> {
 }
 
 /// Returns which service holds which port of the mesh, leaving out the service `but`.
-fn taken(tables: &Tables, but: &ServiceId) -> SortedMap<(Protocol, u16), String> {
-    let mut all = SortedMap::new();
+fn taken(tables: &Tables, but: &ServiceId) -> BTreeMap<(Protocol, u16), String> {
+    let mut all = BTreeMap::new();
     for service in tables.services().iter().filter(|service| service.id != *but) {
         let given = service.mesh.iter().flat_map(|mesh| &mesh.ports);
         all.extend(given.map(|port| ((port.protocol, port.published), service.spec.name.clone())));

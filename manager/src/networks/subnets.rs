@@ -1,10 +1,9 @@
 //! Chooses the identifier and the subnets of a network that spans nodes.
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use hoist_proto::spec::{ClusterNetwork, IpamPool, NetworkAllocation, NetworkSpec};
 use hoist_store::Tables;
-use hoist_toolbox::{Collect, SortedSet};
 use ipnet::{IpNet, Ipv6Net};
 
 /// The same as Docker's: lower identifiers are left for users to choose.
@@ -22,7 +21,7 @@ pub(crate) fn allocate(tables: &Tables, network: &ClusterNetwork) -> Result<Netw
 
 fn identifier(tables: &Tables, network: &ClusterNetwork) -> Result<u32, String> {
     let others = tables.networks().iter().filter(|other| other.id != network.id);
-    let used: SortedSet<u32> = others.filter_map(|other| other.allocation.as_ref()).map(|a| a.vni).collect();
+    let used: BTreeSet<u32> = others.filter_map(|other| other.allocation.as_ref()).map(|a| a.vni).collect();
     if let Some(list) = network.spec.options.get(VXLAN_LIST) {
         let first = list.split(',').next().unwrap_or_default().trim();
         let vni = first.parse().ok().filter(|vni| (1..=LAST_VNI).contains(vni));
@@ -70,7 +69,7 @@ pub(crate) fn plan(
             (true, None) => {
                 let mesh = of.is_some_and(|network| network.spec.ingress);
                 let bases = cluster.spec.address_pools.iter().filter_map(|text| text.parse::<IpNet>().ok());
-                let mut bases: Vec<IpNet> = bases.filter(|base| matches!(base, IpNet::V6(_)) == v6).collect_vec();
+                let mut bases: Vec<IpNet> = bases.filter(|base| matches!(base, IpNet::V6(_)) == v6).collect();
                 let mut size = cluster.spec.subnet_size;
                 if v6 {
                     if bases.is_empty() {

@@ -9,7 +9,6 @@ use hoist_proto::{
 };
 use hoist_scheduler::{Constraint, faulty_device};
 use hoist_store::Tables;
-use hoist_toolbox::Collect;
 
 use super::{Decision, Step, job, reaper, slot, update};
 use crate::{
@@ -102,7 +101,7 @@ fn start_waiting(context: &mut Context<'_>, service: &Service) {
             Step::Desire { task, .. } | Step::Forget { task, .. } => Some(task.clone()),
             _ => None,
         })
-        .collect_vec();
+        .collect();
     // A start time later than that was written by a clock that was ahead.
     let delay = service.spec.task.restart.as_ref().map_or(Duration::ZERO, |policy| policy.delay);
     let mut start = |task: &Task, decision_wake: &mut Option<Timestamp>| {

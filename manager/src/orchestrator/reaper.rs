@@ -1,8 +1,9 @@
 //! Deletes the records of tasks that are over: at once when their container is gone, and otherwise when there are more
 //! of them than are kept.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::spec::{Service, Task, TaskState};
-use hoist_toolbox::{Order, SortedMap};
 
 use super::{Step, decide::Context};
 use crate::tasks::is_lost;
@@ -25,7 +26,7 @@ pub(crate) fn run(context: &mut Context<'_>, service: &Service) {
             })
             .unwrap_or(task.desired)
     };
-    let mut over: SortedMap<(u32, Option<String>), Vec<&Task>> = SortedMap::new();
+    let mut over: BTreeMap<(u32, Option<String>), Vec<&Task>> = BTreeMap::new();
     let mut forget: Vec<(&Task, &str)> = Vec::new();
     for task in tables.tasks_of(&service.id) {
         let desired = desired_now(task, &context.decision.steps);
@@ -40,7 +41,7 @@ pub(crate) fn run(context: &mut Context<'_>, service: &Service) {
         }
     }
     for tasks in over.values_mut() {
-        tasks.order_by_key(|task| (task.meta.created, task.meta.version));
+        tasks.sort_by_key(|task| (task.meta.created, task.meta.version));
         let surplus = tasks.len().saturating_sub(limit);
         for task in tasks.iter().take(surplus) {
             // A task's own container is removed with it; a compose service's was taken over by its successor.

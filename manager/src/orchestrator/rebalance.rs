@@ -1,13 +1,12 @@
 //! Moves tasks to nodes that have joined or come back, for services whose policy says so.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
     spec::{Availability, Lifecycle, Node, NodeState, Rebalance, Service, ServiceMode, UpdateState},
 };
 use hoist_store::{Store, StoreError, Tables, Wake};
-use hoist_toolbox::{Collect, SortedSet};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -70,7 +69,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
     }
 }
 
-fn usable_nodes(tables: &Tables) -> SortedSet<NodeId> {
+fn usable_nodes(tables: &Tables) -> BTreeSet<NodeId> {
     tables.nodes().iter().filter(|node| is_usable(node)).map(|node| node.id.clone()).collect()
 }
 
@@ -90,7 +89,7 @@ pub(crate) async fn by_policy(store: &Store) -> Result<bool, StoreError> {
     }
     store
         .update(|tx| {
-            let services = tx.services().iter().filter(|service| asks(service)).cloned().collect_vec();
+            let services: Vec<_> = tx.services().iter().filter(|service| asks(service)).cloned().collect();
             let mut waits = false;
             for service in services {
                 if service.update.as_ref().is_some_and(|update| update.completed.is_none()) {

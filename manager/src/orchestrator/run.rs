@@ -1,6 +1,10 @@
 //! The orchestrator's loop: the first pass handles everything, later ones only what changed.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use hoist_proto::{
     clock::Timestamp,
@@ -12,7 +16,6 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Commit, Index, Store, StoreError, Tables, Wake};
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 use tokio_util::sync::CancellationToken;
 
 use super::{Step, decide, decide::displaced};
@@ -25,7 +28,7 @@ pub(super) const BATCH: usize = 2000;
 #[derive(Debug, Default)]
 struct Dirty {
     everything: bool,
-    services: SortedSet<ServiceId>,
+    services: BTreeSet<ServiceId>,
     /// Whether a network, volume, secret or config may have lost its last user.
     unused: bool,
 }
@@ -34,9 +37,9 @@ struct Dirty {
 #[derive(Debug, Default)]
 struct Memory {
     /// The services that depend on the one with this name.
-    dependents: SortedMap<String, SortedSet<ServiceId>>,
+    dependents: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Services that must be checked again at a certain time, even if nothing changes until then.
-    alarms: SortedMap<ServiceId, Timestamp>,
+    alarms: BTreeMap<ServiceId, Timestamp>,
 }
 
 impl Memory {
@@ -71,7 +74,7 @@ impl Memory {
 
 impl Dirty {
     fn everything() -> Self {
-        Self { everything: true, services: SortedSet::new(), unused: true }
+        Self { everything: true, services: BTreeSet::new(), unused: true }
     }
 
     fn note(&mut self, memory: &mut Memory, tables: &Tables, commit: &Commit) {
@@ -223,7 +226,7 @@ async fn sleep_until(now: Timestamp, wake: Option<Timestamp>) {
 #[derive(Debug)]
 enum Pass {
     /// `later` are services for which the transaction had no room.
-    Done { later: SortedSet<ServiceId> },
+    Done { later: BTreeSet<ServiceId> },
     /// The log could not be written; all is to be tried again.
     Failed(Timestamp),
 }
@@ -231,18 +234,18 @@ enum Pass {
 /// Handles the dirty services in one transaction.
 async fn pass(store: &Store, dirty: Dirty, memory: &mut Memory, sweep: &mut Sweep) -> Result<Pass, StoreError> {
     if !dirty.everything && dirty.services.is_empty() && !dirty.unused {
-        return Ok(Pass::Done { later: SortedSet::new() });
+        return Ok(Pass::Done { later: BTreeSet::new() });
     }
     let now = store.clock().now();
     let outcome = store
         .update(|tx| {
             let services: Vec<_> = if dirty.everything {
-                tx.services().iter().cloned().collect_vec()
+                tx.services().iter().cloned().collect()
             } else {
-                dirty.services.iter().filter_map(|id| tx.services().get(id)).cloned().collect_vec()
+                dirty.services.iter().filter_map(|id| tx.services().get(id)).cloned().collect()
             };
             let mut alarms = Vec::new();
-            let (mut left, mut later) = (BATCH, SortedSet::new());
+            let (mut left, mut later) = (BATCH, BTreeSet::new());
             for service in services {
                 if left == 0 {
                     later.insert(service.id.clone());
@@ -295,14 +298,14 @@ pub(crate) async fn pass_over_all(store: &Store) -> Result<Option<Timestamp>, St
 /// nothing uses, and secrets and configs whose project is gone or that were replaced.
 pub(crate) fn unused(tables: &Tables) -> Vec<Step> {
     let mut steps = Vec::new();
-    let networks = tables.networks().iter().filter(|network| network.removing || network.external).collect_vec();
+    let networks: Vec<_> = tables.networks().iter().filter(|network| network.removing || network.external).collect();
     let is_gone = |volume: &ClusterVolume| volume.nodes.iter().all(|node| tables.nodes().get(node).is_none());
     // The record of a noted volume only shows where it is: keep it as long as one of these nodes exists.
     let may_go = |volume: &&Arc<ClusterVolume>| match volume.noted {
         true => is_gone(volume),
         false => volume.removing || volume.external,
     };
-    let volumes = tables.volumes().iter().filter(may_go).collect_vec();
+    let volumes: Vec<_> = tables.volumes().iter().filter(may_go).collect();
     if !networks.is_empty() || !volumes.is_empty() {
         let held = Held::among(tables, &networks, &volumes);
         for network in networks {
@@ -320,14 +323,14 @@ pub(crate) fn unused(tables: &Tables) -> Vec<Step> {
             }
         }
     }
-    let orphaned = |labels: &SortedMap<String, String>| {
+    let orphaned = |labels: &BTreeMap<String, String>| {
         labels.get(PROJECT).is_some_and(|project| {
             tables.services().by(Index::Project, project).next().is_none()
                 && tables.tasks().by(Index::Project, project).next().is_none()
         })
     };
     let replaced =
-        |labels: &SortedMap<String, String>, id: &str| labels.contains_key(REPLACED) && !is_file_used(tables, id);
+        |labels: &BTreeMap<String, String>, id: &str| labels.contains_key(REPLACED) && !is_file_used(tables, id);
     for secret in tables.secrets().iter() {
         if orphaned(&secret.labels) || replaced(&secret.labels, secret.id.as_str()) {
             steps.push(Step::RemoveSecret { secret: secret.id.clone(), name: secret.name.clone() });
@@ -344,15 +347,15 @@ pub(crate) fn unused(tables: &Tables) -> Vec<Step> {
 /// The networks and volumes that tasks use.
 #[derive(Default)]
 struct Held {
-    networks: SortedSet<NetworkId>,
-    volumes: SortedSet<VolumeId>,
+    networks: BTreeSet<NetworkId>,
+    volumes: BTreeSet<VolumeId>,
 }
 
 impl Held {
     /// Finds out which of these are in use. While a large project is removed, its first task tells that.
     fn among(tables: &Tables, networks: &[&Arc<ClusterNetwork>], volumes: &[&Arc<ClusterVolume>]) -> Self {
-        let mut other_networks: SortedSet<&NetworkId> = networks.iter().map(|network| &network.id).collect();
-        let mut other_volumes: SortedSet<&VolumeId> = volumes.iter().map(|volume| &volume.id).collect();
+        let mut other_networks: BTreeSet<&NetworkId> = networks.iter().map(|network| &network.id).collect();
+        let mut other_volumes: BTreeSet<&VolumeId> = volumes.iter().map(|volume| &volume.id).collect();
         let mut held = Self::default();
         for task in tables.tasks().iter() {
             held.networks.extend(task.spec.networks.iter().filter(|id| other_networks.remove(id)).cloned());

@@ -1,6 +1,9 @@
 //! A service's slots, and the tasks in them.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use hoist_proto::{
     id::NodeId,
@@ -8,7 +11,6 @@ use hoist_proto::{
 };
 use hoist_scheduler::{Needs, fits};
 use hoist_store::Tables;
-use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 
 use super::{
     decide::{Context, is_done},
@@ -53,21 +55,21 @@ impl Slot {
 }
 
 fn oldest_first(slot: &mut Slot) {
-    slot.tasks.order_by_key(|task| (task.meta.created, task.meta.version, task.id.clone()));
+    slot.tasks.sort_by_key(|task| (task.meta.created, task.meta.version, task.id.clone()));
 }
 
 /// Returns the slots of a replicated service: those that have tasks, and as many of the empty ones as one pass fills.
 /// Later passes fill the others.
 pub(crate) fn replicated(tables: &Tables, service: &Service, replicas: u32) -> Vec<Slot> {
     let empty = |number| Slot { number, node: None, wanted: number <= replicas, tasks: Vec::new() };
-    let mut slots: SortedMap<u32, Slot> = SortedMap::new();
+    let mut slots: BTreeMap<u32, Slot> = BTreeMap::new();
     for task in tables.tasks_of(&service.id) {
         slots.entry(task.slot).or_insert_with(|| empty(task.slot)).tasks.push(task.clone());
     }
     let free = (1..=replicas).filter(|number| !slots.contains_key(number)).take(BATCH + 1);
-    let free: Vec<Slot> = free.map(empty).collect_vec();
+    let free: Vec<Slot> = free.map(empty).collect();
     slots.extend(free.into_iter().map(|slot| (slot.number, slot)));
-    let mut slots: Vec<Slot> = slots.into_values().collect_vec();
+    let mut slots: Vec<Slot> = slots.into_values().collect();
     slots.iter_mut().for_each(oldest_first);
     slots
 }
@@ -75,13 +77,13 @@ pub(crate) fn replicated(tables: &Tables, service: &Service, replicas: u32) -> V
 /// Returns the slots of a global service: one on each suitable node.
 pub(crate) fn global(context: &mut Context<'_>, service: &Service) -> Vec<Slot> {
     let tables = context.tables;
-    let mut slots: SortedMap<NodeId, Slot> = SortedMap::new();
+    let mut slots: BTreeMap<NodeId, Slot> = BTreeMap::new();
     let needs = Needs::of(&new_task(service, 0, None, (context.new_id)()));
     // A task keeps its device, even if the device is set aside or its driver does not respond.
     let with_devices = needs.without_devices();
-    let with_tasks: SortedSet<&NodeId> = tables.tasks_of(&service.id).filter_map(|task| task.node.as_ref()).collect();
+    let with_tasks: BTreeSet<&NodeId> = tables.tasks_of(&service.id).filter_map(|task| task.node.as_ref()).collect();
     let done = tables.tasks_of(&service.id).filter(|task| is_done(service, task));
-    let done: SortedSet<&NodeId> = done.filter_map(|task| task.node.as_ref()).collect();
+    let done: BTreeSet<&NodeId> = done.filter_map(|task| task.node.as_ref()).collect();
     for node in tables.nodes().iter() {
         let keeps = node.spec.availability == Availability::Pause || node.status.state == NodeState::Unknown;
         let has = with_tasks.contains(&node.id);
@@ -100,7 +102,7 @@ pub(crate) fn global(context: &mut Context<'_>, service: &Service) -> Vec<Slot> 
         let gone = || Slot { number: 0, node: Some(node.clone()), wanted: false, tasks: Vec::new() };
         slots.entry(node.clone()).or_insert_with(gone).tasks.push(task.clone());
     }
-    let mut slots: Vec<Slot> = slots.into_values().collect_vec();
+    let mut slots: Vec<Slot> = slots.into_values().collect();
     slots.iter_mut().for_each(oldest_first);
     slots
 }

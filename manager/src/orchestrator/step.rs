@@ -1,6 +1,6 @@
 //! The steps that a pass decides on.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use hoist_proto::{
     clock::Timestamp,
@@ -8,7 +8,6 @@ use hoist_proto::{
     spec::{ClusterNetwork, ClusterVolume, Config, Secret, Service, Task, TaskState},
 };
 use hoist_store::{StoreError, Tx};
-use hoist_toolbox::SortedMap;
 
 use crate::tasks::skip_allocator;
 
@@ -17,7 +16,7 @@ use crate::tasks::skip_allocator;
 pub(crate) enum Step {
     Create { task: Box<Task>, cause: String },
     Desire { task: TaskId, name: String, desired: TaskState, cause: String },
-    Start { task: TaskId, name: String, with: SortedMap<String, String> },
+    Start { task: TaskId, name: String, with: BTreeMap<String, String> },
     Forget { task: TaskId, name: String, cause: String },
     Service { service: Box<Service>, cause: String },
     RemoveService { service: ServiceId, name: String },

@@ -1,13 +1,15 @@
 mod left_alone;
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Duration,
+};
 
 use hoist_proto::{
     clock::Clock,
     spec::{Health, Lifecycle, Service, Task, TaskState},
 };
 use hoist_store::StoreError;
-use hoist_toolbox::SortedMap;
 use proptest::prelude::*;
 
 use crate::testing::{World, exited, willing};
@@ -418,7 +420,7 @@ fn one_container_a_slot(world: &World) {
 
 /// How many of its tasks run on each node.
 fn spread_of(world: &World, service: &str) -> Vec<usize> {
-    let mut counts: SortedMap<_, usize> = Default::default();
+    let mut counts: BTreeMap<_, usize> = Default::default();
     world.store.view(|tables| {
         for task in tables.tasks().iter().filter(|task| task.service_name.ends_with(service)) {
             if task.status.state == TaskState::Running && task.desired == TaskState::Running {

@@ -10,7 +10,6 @@ use hoist_proto::{
         UpdateStatus,
     },
 };
-use hoist_toolbox::Collect;
 
 use super::{
     Decision, Step,
@@ -107,7 +106,7 @@ fn config(service: &Service) -> UpdateConfig {
 
 fn newest<'a>(context: &Context<'_>, service: &Service, slot: &'a Slot) -> Newest<'a> {
     let tables = context.tables;
-    let live: Vec<&Task> = slot.live(tables, service).map(|task| &**task).collect_vec();
+    let live: Vec<&Task> = slot.live(tables, service).map(|task| &**task).collect();
     let is_current = |task: &&&Task| task.spec_hash == service.spec_hash;
     // After a rollback, the service again asks for the task that ran before its successor failed.
     let serving = live.iter().rev().filter(|task| !task.status.state.is_final()).find(is_current);
@@ -264,7 +263,7 @@ fn failure(service: &Service, slots: &[Slot], config: &UpdateConfig) -> Option<S
             TaskState::Running => task.status.health == Health::Unhealthy && task.status.running_since.is_none(),
             _ => false,
         })
-        .collect_vec();
+        .collect();
     let ratio = failed.len() as f32 / wanted as f32;
     (ratio > config.max_failure_ratio).then(|| {
         let why = failed.first().and_then(|task| task.status.error.clone()).unwrap_or_else(|| "it failed".into());

@@ -2,7 +2,6 @@
 
 use hoist_proto::wire::ManagerAddress;
 use hoist_store::{Store, Tables, Wake};
-use hoist_toolbox::Collect;
 use tokio_util::sync::CancellationToken;
 
 use super::Peers;
@@ -17,7 +16,7 @@ pub(crate) fn managers(tables: &Tables) -> Vec<ManagerAddress> {
             let raft = node.raft.as_ref().filter(|_| !node.address.is_empty())?;
             Some(ManagerAddress { node_id: node.id.to_string(), raft_id: raft.id, address: node.address.clone() })
         })
-        .collect_vec()
+        .collect()
 }
 
 /// Returns the host of `host:port`.

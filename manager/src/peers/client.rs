@@ -16,7 +16,6 @@ use hoist_raft::{
     Raft, Transport,
     messages::{Message, MessageType},
 };
-use hoist_toolbox::task::Tracked;
 use protobuf::Message as _;
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -177,7 +176,7 @@ impl Peers {
     fn pack(&self, id: u64, message: Message, batch: &mut RaftMessages, channel: &Channel) -> usize {
         if message.get_msg_type() == MessageType::MsgSnapshot {
             let (peers, channel, cancel) = (self.clone(), channel.clone(), self.inner.cancel.clone());
-            self.inner.tasks.start(async move {
+            self.inner.tasks.spawn(async move {
                 let sent = tokio::select! {
                     () = cancel.cancelled() => return,
                     sent = send_snapshot(channel, message) => sent,

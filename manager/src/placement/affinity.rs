@@ -8,7 +8,6 @@ use hoist_proto::{
     spec::{NamespaceMode, NetworkMode, Service, Task, TaskState},
 };
 use hoist_store::{Index, Tables};
-use hoist_toolbox::Collect;
 
 use super::volumes::{self, Companions, Place, Slots};
 use crate::tasks::{container_name, is_lost, node_name};
@@ -43,7 +42,7 @@ impl Home {
             )),
             Self::Waits(why) | Self::Nowhere(why) => Some(format!("it {why}")),
             Self::Data { nodes, volume } => {
-                let names: Vec<String> = nodes.iter().map(name).collect_vec();
+                let names: Vec<String> = nodes.iter().map(name).collect();
                 Some(format!("it must be where its volume {volume} is: {}", names.join(", ")))
             }
             Self::Rather(nodes) if nodes.is_empty() => None,
@@ -108,7 +107,7 @@ impl Homes {
             Place::Anywhere => Vec::new(),
             Place::Rather(nodes) => nodes,
         };
-        Home::Rather(near.iter().chain(slots.left.get(&task.slot)).chain(&task.spec.files_on).cloned().collect_vec())
+        Home::Rather(near.iter().chain(slots.left.get(&task.slot)).chain(&task.spec.files_on).cloned().collect())
     }
 }
 
@@ -162,17 +161,18 @@ fn whereabouts<'a>(tables: &'a Tables, service: &Service, task: &Task) -> Option
 
 #[cfg(test)]
 mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
     use hoist_proto::spec::{Availability, Node};
     use hoist_store::{StoreError, Tx};
-    use hoist_toolbox::{SortedMap, SortedSet};
 
     use super::*;
     use crate::testing::World;
 
     /// On which nodes the tasks of each service run.
-    fn nodes(world: &World) -> SortedMap<String, SortedSet<NodeId>> {
+    fn nodes(world: &World) -> BTreeMap<String, BTreeSet<NodeId>> {
         world.store.view(|tables| {
-            let mut nodes = SortedMap::<String, SortedSet<NodeId>>::new();
+            let mut nodes = BTreeMap::<String, BTreeSet<NodeId>>::new();
             for task in tables.tasks().iter().filter(|task| task.status.state == TaskState::Running) {
                 nodes.entry(task.service_name.to_string()).or_default().extend(task.node.clone());
             }

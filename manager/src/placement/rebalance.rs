@@ -1,12 +1,13 @@
 //! Chooses the tasks that should move to nodes that have fewer.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::{
     id::{NodeId, TaskId},
     spec::{NodeState, Service, Task, TaskState, UpdateState, UpdateStatus},
 };
 use hoist_scheduler::{Needs, Snapshot, fits};
 use hoist_store::{StoreError, Tables, Tx};
-use hoist_toolbox::SortedMap;
 
 use super::affinity::is_settled;
 use crate::marks::MOVED;
@@ -36,7 +37,7 @@ fn surplus(tables: &Tables, service: &Service) -> Vec<TaskId> {
     // A task that is bound to its data or to another container would return to where it is.
     let Some(probe) = probe.filter(|task| !is_settled(tables, task)) else { return Vec::new() };
     let needs = Needs::of(&probe);
-    let mut counts: SortedMap<NodeId, Vec<TaskId>> = tables
+    let mut counts: BTreeMap<NodeId, Vec<TaskId>> = tables
         .nodes()
         .iter()
         .filter(|node| node.status.state == NodeState::Ready && fits(&needs, node))

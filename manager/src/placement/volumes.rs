@@ -2,7 +2,7 @@
 //! one has to run there, and waits when it cannot.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
 };
 
@@ -15,7 +15,6 @@ use hoist_proto::{
     text::Text,
 };
 use hoist_store::{Index, StoreError, Tables, Tx};
-use hoist_toolbox::{Collect, Order, SortedSet};
 
 use crate::tasks::{is_lost, is_moved, node_name};
 
@@ -49,8 +48,8 @@ pub(crate) struct Slots {
 
 impl Slots {
     pub(crate) fn of(tables: &Tables, service: &ServiceId) -> Self {
-        let mut tasks: Vec<&Arc<Task>> = tables.tasks_of(service).collect_vec();
-        tasks.order_by_key(|task| task.meta.created);
+        let mut tasks: Vec<&Arc<Task>> = tables.tasks_of(service).collect();
+        tasks.sort_by_key(|task| task.meta.created);
         let mut slots = Self::default();
         for task in tasks {
             let Some(node) = task.node.as_ref().filter(|_| !is_moved(task)) else { continue };
@@ -84,7 +83,7 @@ impl Slots {
 /// Volumes that services mount together, by project.
 #[derive(Debug, Default)]
 pub(crate) struct Companions {
-    projects: HashMap<Text, HashMap<VolumeId, Arc<SortedSet<VolumeId>>>>,
+    projects: HashMap<Text, HashMap<VolumeId, Arc<BTreeSet<VolumeId>>>>,
 }
 
 impl Companions {
@@ -92,23 +91,23 @@ impl Companions {
     fn nodes(&mut self, tables: &Tables, task: &Task) -> Vec<NodeId> {
         let Some(project) = &task.project else { return Vec::new() };
         let groups = self.projects.entry(project.clone()).or_insert_with(|| groups(tables, project));
-        let volumes: SortedSet<&VolumeId> =
+        let volumes: BTreeSet<&VolumeId> =
             task.spec.volumes.iter().filter_map(|id| groups.get(id)).flat_map(|group| group.iter()).collect();
         let volumes = volumes.into_iter().filter_map(|id| tables.get::<ClusterVolume>(id));
-        let mut nodes: Vec<NodeId> = volumes.filter_map(|volume| volume.nodes.last().cloned()).collect_vec();
+        let mut nodes: Vec<NodeId> = volumes.filter_map(|volume| volume.nodes.last().cloned()).collect();
         nodes.dedup();
         nodes
     }
 }
 
-fn groups(tables: &Tables, project: &str) -> HashMap<VolumeId, Arc<SortedSet<VolumeId>>> {
-    let mut groups: HashMap<VolumeId, Arc<SortedSet<VolumeId>>> = HashMap::new();
+fn groups(tables: &Tables, project: &str) -> HashMap<VolumeId, Arc<BTreeSet<VolumeId>>> {
+    let mut groups: HashMap<VolumeId, Arc<BTreeSet<VolumeId>>> = HashMap::new();
     for service in tables.services().by(Index::Project, project) {
         let volumes = &service.spec.task.volumes;
         if volumes.len() < 2 || !matches!(service.spec.mode, ServiceMode::Replicated { .. }) {
             continue;
         }
-        let mut all: SortedSet<VolumeId> = volumes.iter().cloned().collect();
+        let mut all: BTreeSet<VolumeId> = volumes.iter().cloned().collect();
         all.extend(volumes.iter().filter_map(|id| groups.get(id)).flat_map(|group| group.iter().cloned()));
         let all = Arc::new(all);
         groups.extend(all.iter().map(|id| (id.clone(), all.clone())));
@@ -201,7 +200,7 @@ pub(crate) fn is_kept(tables: &Tables, task: &Task) -> bool {
 
 /// Returns where a task that waits for a node has its data.
 pub(crate) fn find(tables: &Tables, task: &Task, slots: &Slots, companions: &mut Companions) -> Place {
-    let volumes: Vec<Stored<'_>> = stored(tables, task).collect_vec();
+    let volumes: Vec<Stored<'_>> = stored(tables, task).collect();
     let Some(first) = volumes.first() else { return Place::Anywhere };
     let own = slots.newest.get(&task.slot);
     let nodes_of = |volume: &Stored<'_>| -> Vec<NodeId> {
@@ -209,11 +208,11 @@ pub(crate) fn find(tables: &Tables, task: &Task, slots: &Slots, companions: &mut
         // The volume was created by hand, and not on the node where it was last looked for.
         let refused = slots.rejected.get(&task.slot).filter(|_| external);
         let nodes = volume.record.iter().flat_map(|record| &record.nodes);
-        nodes.filter(|node| tables.nodes().get(node).is_some() && refused != Some(node)).cloned().collect_vec()
+        nodes.filter(|node| tables.nodes().get(node).is_some() && refused != Some(node)).cloned().collect()
     };
     if policy(tables, task) == VolumePolicy::Anywhere {
         let nodes = volumes.iter().flat_map(|volume| nodes_of(volume).into_iter().rev());
-        return Place::Rather(own.cloned().into_iter().chain(nodes).collect_vec());
+        return Place::Rather(own.cloned().into_iter().chain(nodes).collect());
     }
     if let Some(node) = slots.stopping.get(&task.slot) {
         return Place::AfterStop(node.clone());
@@ -235,7 +234,7 @@ pub(crate) fn find(tables: &Tables, task: &Task, slots: &Slots, companions: &mut
         return Place::Rather(Vec::new());
     }
     let known: Vec<(&Stored<'_>, Vec<NodeId>)> =
-        volumes.iter().map(|volume| (volume, nodes_of(volume))).filter(|(_, nodes)| !nodes.is_empty()).collect_vec();
+        volumes.iter().map(|volume| (volume, nodes_of(volume))).filter(|(_, nodes)| !nodes.is_empty()).collect();
     let Some((first, nodes)) = known.first() else {
         return match own {
             // An older program did not record where the volume is.
@@ -276,7 +275,7 @@ pub(crate) fn remember(tx: &mut Tx<'_>, task: &Task, node: &NodeId) -> Result<()
             volume.nodes.push(node.clone());
         })?;
     }
-    new.order_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    new.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     new.dedup_by(|a, b| a.spec.name == b.spec.name);
     new.into_iter().try_for_each(|volume| tx.put(volume))
 }
@@ -307,7 +306,7 @@ pub(crate) fn note_running(tx: &mut Tx<'_>) -> Result<(), StoreError> {
             && task.status.state == TaskState::Running
             && stored(tx, task).any(|volume| volume.record.is_none())
     };
-    let tasks: Vec<Arc<Task>> = tx.tasks().iter().filter(placed).cloned().collect_vec();
+    let tasks: Vec<Arc<Task>> = tx.tasks().iter().filter(placed).cloned().collect();
     tasks.iter().try_for_each(|task| match &task.node {
         Some(node) => remember(tx, &Task { node: None, ..Task::clone(task) }, node),
         None => Ok(()),
@@ -319,7 +318,7 @@ pub(crate) fn explain(tables: &Tables, node: &NodeId, volume: &str, reasons: &[S
     let down = tables.nodes().get(node).is_some_and(|node| node.status.state != NodeState::Ready);
     let name = node_name(tables, node);
     let why: Vec<&str> =
-        reasons.iter().map(|reason| reason.strip_prefix("1 node ").unwrap_or(reason.as_str())).collect_vec();
+        reasons.iter().map(|reason| reason.strip_prefix("1 node ").unwrap_or(reason.as_str())).collect();
     let why = if why.is_empty() { "cannot take it".to_owned() } else { why.join(" and ") };
     let remedy = match down {
         true => format!("if it never comes back: hoist node rm {name}"),

@@ -7,7 +7,6 @@ use hoist_proto::{
     spec::{ContainerSpec, Job, JobBatch, Mount, MountKind, NetworkMode, ServiceSpec},
 };
 use hoist_store::Tx;
-use hoist_toolbox::Collect;
 
 use crate::tasks::node_name;
 
@@ -49,12 +48,12 @@ impl Script {
     pub(super) fn new(tx: &Tx<'_>, job: &Job, batch: &JobBatch, nodes: &[&NodeId], service: &ServiceSpec) -> Self {
         let container = &service.task.container;
         let count = nodes.len();
-        let names: Vec<String> = nodes.iter().map(|node| node_name(tx, node)).collect_vec();
+        let names: Vec<String> = nodes.iter().map(|node| node_name(tx, node)).collect();
         // On the job's own network each container has a name; on other networks the containers use their machines'
         // names.
         let is_own = count > 1 && container.networks.iter().any(|network| network.network == service.name);
         let (hosts, list) = if is_own {
-            let hosts = (1..=count).map(|slot| format!("{}.{slot}", service.name)).collect_vec();
+            let hosts = (1..=count).map(|slot| format!("{}.{slot}", service.name)).collect();
             (hosts, format!("{}.[1-{count}]", service.name))
         } else {
             (names.clone(), names.join(","))
@@ -94,7 +93,7 @@ impl Script {
         let gpus: i64 = each.all_requests().iter().filter_map(|request| request.count).sum();
         if gpus > 0 {
             shared.push(("SLURM_GPUS_ON_NODE", gpus.to_string()));
-            shared.push(("SLURM_JOB_GPUS", (0..gpus).map(|gpu| gpu.to_string()).collect_vec().join(",")));
+            shared.push(("SLURM_JOB_GPUS", (0..gpus).map(|gpu| gpu.to_string()).collect::<Vec<_>>().join(",")));
         }
         if job.status.attempts > 0 {
             shared.push(("SLURM_RESTART_COUNT", job.status.attempts.to_string()));
@@ -127,7 +126,7 @@ impl Script {
             ("SLURM_PROCID", if self.once { "0".to_owned() } else { rank.to_string() }),
             ("SLURMD_NODENAME", self.hosts.get(rank).cloned().unwrap_or_default()),
         ];
-        self.shared.iter().chain(&own).map(|(name, value)| format!("{name}={value}")).collect_vec()
+        self.shared.iter().chain(&own).map(|(name, value)| format!("{name}={value}")).collect()
     }
 
     /// Maps the machine's name to the container itself: a job with a single container finds itself under that name.
@@ -142,7 +141,7 @@ impl Script {
 /// Returns the number of tasks on each node; the first nodes have one more if the tasks do not divide evenly.
 fn per_node(tasks: u32, nodes: usize) -> Vec<u32> {
     let count = u32::try_from(nodes.max(1)).unwrap_or(u32::MAX);
-    (0..count).map(|node| tasks / count + u32::from(node < tasks % count)).collect_vec()
+    (0..count).map(|node| tasks / count + u32::from(node < tasks % count)).collect()
 }
 
 /// Formats numbers in Slurm's short form, such as `2(x3),1`.
@@ -152,7 +151,7 @@ fn repeated(numbers: &[u32]) -> String {
         [one] => one.to_string(),
         several => format!("{}(x{})", several[0], several.len()),
     });
-    text.collect_vec().join(",")
+    text.collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use hoist_proto::{
     },
 };
 use hoist_store::{StoreError, Tx};
-use hoist_toolbox::Collect;
 
 use super::batch::{self, Script};
 use crate::{
@@ -45,7 +44,7 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<Place>) -> Result<()
         virtual_ips: Vec::new(),
         mesh: None,
     };
-    let nodes: Vec<&NodeId> = places.iter().map(|place| &place.node).collect_vec();
+    let nodes: Vec<&NodeId> = places.iter().map(|place| &place.node).collect();
     let script = job.spec.batch.as_ref().map(|batch| Script::new(tx, job, batch, &nodes, &service.spec));
     // These are the tasks that the orchestrator would create, so it does not create a second one for any rank.
     for (rank, Place { node, devices }) in places.iter().enumerate() {
@@ -62,7 +61,7 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<Place>) -> Result<()
         let container = &mut own.container;
         container.files.clone_from(&job.spec.container.files);
         let name_of = |variable: &str| variable.split('=').next().unwrap_or_default().to_owned();
-        let given: Vec<String> = container.env.iter().map(|variable| name_of(variable)).collect_vec();
+        let given: Vec<String> = container.env.iter().map(|variable| name_of(variable)).collect();
         let mut ours = rank_env(job, rank, places.len(), &name);
         if let Some(script) = &script {
             ours.extend(script.variables(rank));
@@ -86,7 +85,7 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<Place>) -> Result<()
         job.status.exit_code = None;
         job.status.attempts += 1;
         job.status.service = Some(id);
-        job.status.nodes = places.into_iter().map(|place| place.node).collect_vec();
+        job.status.nodes = places.into_iter().map(|place| place.node).collect();
         job.status.warned = false;
         job.status.leaving = None;
         job.status.checkpoint = None;

@@ -7,7 +7,6 @@ use hoist_proto::{
     spec::{IdleAction, Job, JobState, PartitionSpec, Task},
 };
 use hoist_store::{StoreError, Tables, Tx};
-use hoist_toolbox::Collect;
 
 use super::settle::signal_of;
 use crate::{device_use::Uses, jobs::end};
@@ -38,9 +37,8 @@ pub(super) fn look(
     if job.status.leaving.is_some() {
         return Ok(None);
     }
-    let tasks: Vec<Arc<Task>> =
-        job.status.service.iter().flat_map(|service| tx.tasks_of(service)).cloned().collect_vec();
-    let rates: Vec<f64> = tasks.iter().filter_map(|task| uses.rate(&task.id)).collect_vec();
+    let tasks: Vec<Arc<Task>> = job.status.service.iter().flat_map(|service| tx.tasks_of(service)).cloned().collect();
+    let rates: Vec<f64> = tasks.iter().filter_map(|task| uses.rate(&task.id)).collect();
     let rate = (!rates.is_empty()).then(|| rates.iter().sum::<f64>() / rates.len() as f64);
     let grace = partition.idle_grace_minutes.unwrap_or(GRACE_MINUTES);
     let rule = format!("its devices were busy less than {percent} % of the time for {minutes} minutes");

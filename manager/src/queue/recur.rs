@@ -5,7 +5,6 @@ use hoist_proto::{
     spec::{Caller, Cron, JobSpec, Queue},
 };
 use hoist_store::{Store, StoreError, Tx};
-use hoist_toolbox::Collect;
 
 use crate::{
     images::ImageSource,
@@ -26,7 +25,7 @@ pub(super) async fn renew_images(store: &Store, images: &dyn ImageSource) -> Res
     let due: Vec<(String, JobSpec)> = store.view(|tables| {
         let crons = tables.queue().into_iter().flat_map(|queue| &queue.crons);
         let due = crons.filter(|(_, cron)| cron.next.is_some_and(|next| next <= now));
-        due.map(|(name, cron)| (name.clone(), cron.spec.request.spec.clone())).collect_vec()
+        due.map(|(name, cron)| (name.clone(), cron.spec.request.spec.clone())).collect()
     });
     for (name, spec) in due {
         let known = spec.image.as_ref();

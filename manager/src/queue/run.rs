@@ -1,6 +1,6 @@
 //! The loop: whenever jobs, their tasks or nodes change, and when a job's time is up.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
@@ -8,7 +8,6 @@ use hoist_proto::{
 };
 use hoist_queue::{Plan, Reason, plan};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, Wake};
-use hoist_toolbox::{Collect, SortedMap};
 use tokio_util::sync::CancellationToken;
 
 use super::{begin, begin::Place, recur, settle};
@@ -157,8 +156,8 @@ pub(crate) async fn pass(store: &Store, uses: &Uses, sweep: &mut Sweep) -> Resul
 }
 
 /// Returns how many jobs are in each state.
-fn states(tables: &Tables) -> SortedMap<JobState, usize> {
-    let mut states = SortedMap::new();
+fn states(tables: &Tables) -> BTreeMap<JobState, usize> {
+    let mut states = BTreeMap::new();
     tables.jobs().iter().for_each(|job| *states.entry(job.status.state).or_default() += 1);
     states
 }
@@ -171,7 +170,7 @@ fn carry_out(tx: &mut Tx<'_>, view: &View, plan: Plan<String>) -> Result<(), Sto
             let devices = view.assigned(placement).into_iter();
             devices.map(|devices| Place { node: view.nodes[placement.node].id.clone(), devices })
         };
-        let places = start.on.iter().flat_map(of).collect_vec();
+        let places = start.on.iter().flat_map(of).collect();
         tracing::debug!(job = start.id, backfilled = start.backfilled, "a job starts");
         begin::start(tx, &job, places)?;
     }

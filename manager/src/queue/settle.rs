@@ -8,7 +8,6 @@ use hoist_proto::{
 };
 use hoist_scheduler::faulty_device;
 use hoist_store::{StoreError, Tables, Tx};
-use hoist_toolbox::Collect;
 
 use super::idle;
 use crate::{
@@ -19,10 +18,10 @@ use crate::{
 
 /// Checks every job that has not ended; returns the next time at which something is due.
 pub(crate) fn settle(tx: &mut Tx<'_>, now: Timestamp, uses: &Uses) -> Result<Option<Timestamp>, StoreError> {
-    let open: Vec<Arc<Job>> = tx.jobs().iter().filter(|job| !job.status.state.is_final()).cloned().collect_vec();
+    let open: Vec<Arc<Job>> = tx.jobs().iter().filter(|job| !job.status.state.is_final()).cloned().collect();
     // Check dependencies against the state before this pass: jobs that end below wake the queue again.
     let others = Others::of(tx);
-    let depends: Vec<Depends> = open.iter().map(|job| others.look(job, now)).collect_vec();
+    let depends: Vec<Depends> = open.iter().map(|job| others.look(job, now)).collect();
     let mut wake: Option<Timestamp> = None;
     let mut alarm = |at: Timestamp| wake = Some(wake.map_or(at, |known: Timestamp| known.min(at)));
     for (job, depends) in open.into_iter().zip(depends) {
@@ -103,7 +102,7 @@ fn warn(
         alarm(at);
         return Ok(());
     }
-    let tasks = job.status.service.iter().flat_map(|service| tx.tasks_of(service)).cloned().collect_vec();
+    let tasks: Vec<Arc<Task>> = job.status.service.iter().flat_map(|service| tx.tasks_of(service)).cloned().collect();
     for task in tasks.iter().filter(|task| !task.status.state.is_final()) {
         tx.modify::<Task>(&task.id, |task| task.signal = Some(signal_of(job, warning)))?;
     }
@@ -139,7 +138,7 @@ enum Outcome {
 type Trouble = (JobState, Option<i32>, String);
 
 fn outcome(tables: &Tables, job: &Job) -> Outcome {
-    let tasks: Vec<&Arc<Task>> = job.status.service.iter().flat_map(|service| tables.tasks_of(service)).collect_vec();
+    let tasks: Vec<&Arc<Task>> = job.status.service.iter().flat_map(|service| tables.tasks_of(service)).collect();
     if tasks.is_empty() {
         return Outcome::Over { into: JobState::Failed, code: None, reason: "its tasks are gone".into() };
     }
@@ -275,7 +274,7 @@ fn forget_old(tx: &mut Tx<'_>, now: Timestamp) -> Result<(), StoreError> {
             job.status.state.is_final() && until.is_some_and(|until| until <= now)
         })
         .cloned()
-        .collect_vec();
+        .collect();
     for job in old {
         drop_service(tx, &job)?;
         tx.remove::<Job>(&job.id)?;

@@ -1,8 +1,9 @@
 //! Checks whether a service's dependencies have got far enough.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::spec::{Dependency, DependencyCondition, Health, Lifecycle, Service, ServiceMode, Task, TaskState};
 use hoist_store::Tables;
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::{Verdict, short_name, verdict};
 
@@ -18,7 +19,7 @@ pub(crate) enum Condition {
 
 /// Returns the tasks that count: the newest one of each slot.
 fn current<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Task> {
-    let mut newest: SortedMap<(u32, Option<&str>), &Task> = SortedMap::new();
+    let mut newest: BTreeMap<(u32, Option<&str>), &Task> = BTreeMap::new();
     for task in tables.tasks_of(&service.id) {
         let key = (task.slot, (task.slot == 0).then(|| task.node.as_ref().map_or("", |n| n.as_str())));
         let slot = newest.entry(key).or_insert(task);
@@ -28,7 +29,7 @@ fn current<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Task> {
             *slot = task;
         }
     }
-    newest.into_values().collect_vec()
+    newest.into_values().collect()
 }
 
 fn wanted(mode: ServiceMode) -> usize {
@@ -128,7 +129,7 @@ pub(crate) fn waited_for(service: &Service) -> impl Iterator<Item = &Dependency>
 }
 
 /// Returns the digests of dependencies with `restart: true`, as they are when a task is started now.
-pub(crate) fn started_with(tables: &Tables, service: &Service) -> SortedMap<String, String> {
+pub(crate) fn started_with(tables: &Tables, service: &Service) -> BTreeMap<String, String> {
     service
         .spec
         .depends_on

@@ -13,7 +13,6 @@ use hoist_proto::{
     spec::{NodeState, Service, Task, TaskState},
 };
 use hoist_store::{StoreError, Tables, Tx};
-use hoist_toolbox::Collect;
 
 use crate::marks::MOVED;
 
@@ -38,7 +37,7 @@ pub(crate) fn is_moved(task: &Task) -> bool {
 pub(crate) fn give_up(tx: &mut Tx<'_>, node: &NodeId, why: &str) -> Result<(), StoreError> {
     let now = tx.now();
     let left: Vec<TaskId> =
-        tx.tasks_on(node).filter(|task| !task.status.state.is_final()).map(|task| task.id.clone()).collect_vec();
+        tx.tasks_on(node).filter(|task| !task.status.state.is_final()).map(|task| task.id.clone()).collect();
     for task in left {
         tx.modify::<Task>(&task, |task| {
             task.status.state = TaskState::Orphaned;

@@ -2,7 +2,6 @@
 
 use std::{collections::HashSet, sync::PoisonError, time::Instant};
 
-use hoist_toolbox::Collect;
 use tokio::sync::oneshot;
 
 use crate::{Change, ProposeError, Proposer, Store, Tables, tx::Key};
@@ -115,7 +114,7 @@ impl Store {
             };
             self.inner.room.notify_waiters();
             let Batch { mut base, members, mut keys, .. } = batch;
-            let changes = members.iter().flat_map(|member| member.changes.iter().cloned()).collect_vec();
+            let changes = members.iter().flat_map(|member| member.changes.iter().cloned()).collect();
             let (begun, transactions) = (Instant::now(), members.len());
             let mut outcome = proposer.propose(base, changes).await;
             if outcome.is_ok() {
@@ -178,7 +177,7 @@ async fn one_by_one(
             }
             Err(error) => {
                 let _ = member.waiter.send(Err(error));
-                return (Err(ProposeError::Dropped), members.collect_vec());
+                return (Err(ProposeError::Dropped), members.collect());
             }
         }
     }

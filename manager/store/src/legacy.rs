@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use hoist_proto::protocol::Protocol;
-use hoist_toolbox::{Collect, DeserializeFields, json};
+use hoist_toolbox::json;
 use serde::{Deserialize, de::Error as _};
 use serde_json::Value;
 
 use crate::{Change, DecodeError, Kind, Object};
 
 /// `Put` has an object; `Remove` has a kind and an id.
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 struct First {
     op: Operation,
     object: Option<Object>,
@@ -34,7 +34,7 @@ pub(crate) fn changes(json: &[u8]) -> serde_json::Result<Vec<Change>> {
         First { op: Operation::Put, .. } => Err(serde_json::Error::missing_field("object")),
         First { op: Operation::Remove, .. } => Err(serde_json::Error::missing_field("of or id")),
     });
-    renewed.try_collect_vec()
+    renewed.collect()
 }
 
 /// Converts a record to the form that this program writes.

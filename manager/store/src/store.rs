@@ -10,7 +10,6 @@ use std::{
 };
 
 use hoist_proto::{clock::SharedClock, protocol::Protocol};
-use hoist_toolbox::{Collect, task};
 use tokio::sync::{Notify, broadcast};
 
 use crate::{
@@ -216,7 +215,7 @@ impl Store {
         }
         let committed = working.open.add(base, changes);
         if !std::mem::replace(&mut working.committing, true) {
-            task::spawn(self.clone().commit());
+            tokio::spawn(self.clone().commit());
         }
         drop(working);
         let outcome = committed.await.unwrap_or(Err(ProposeError::Dropped));
@@ -244,7 +243,7 @@ impl Store {
     pub fn apply(&self, index: u64, changes: Vec<Change>) {
         let mut committed = self.inner.committed.write().unwrap_or_else(PoisonError::into_inner);
         self.mark(changes.iter().map(Change::key));
-        let events = changes.into_iter().filter_map(|change| committed.tables.apply(index, change)).collect_vec();
+        let events: Vec<_> = changes.into_iter().filter_map(|change| committed.tables.apply(index, change)).collect();
         committed.index = index;
         let lose = |left: u32| left.checked_sub(1);
         if events.is_empty() || self.inner.lost.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lose).is_ok() {

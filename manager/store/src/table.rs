@@ -1,6 +1,9 @@
 //! One table for each kind, and the ways to find a record in it.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use hoist_proto::{
     id::{NodeId, ServiceId},
@@ -10,21 +13,20 @@ use hoist_proto::{
         TaskSpec,
     },
 };
-use hoist_toolbox::{SortedMap, SortedSet};
 
 use crate::{Change, Event, Index, Kind, Object, Record, texts::Texts};
 
 /// All records of one kind, by their id and by the other keys under which they are found.
 #[derive(Debug, Clone)]
 pub struct Table<T: Record> {
-    rows: SortedMap<T::Id, Arc<T>>,
+    rows: BTreeMap<T::Id, Arc<T>>,
     /// One map for each [`Index`].
-    index: [HashMap<String, SortedSet<T::Id>>; Index::COUNT],
+    index: [HashMap<String, BTreeSet<T::Id>>; Index::COUNT],
 }
 
 impl<T: Record> Default for Table<T> {
     fn default() -> Self {
-        Self { rows: SortedMap::new(), index: Default::default() }
+        Self { rows: BTreeMap::new(), index: Default::default() }
     }
 }
 

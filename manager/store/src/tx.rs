@@ -3,7 +3,6 @@
 use std::{collections::HashMap, ops::Deref, sync::Arc};
 
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::Collect;
 
 use crate::{Change, Index, Kind, Object, Record, StoreError, Tables};
 
@@ -60,7 +59,7 @@ impl<'a> Tx<'a> {
     /// Finishes the transaction: returns its changes, and keeps them in the tables.
     pub(crate) fn into_changes(mut self) -> Vec<Change> {
         self.touched.clear();
-        std::mem::take(&mut self.changes).into_iter().flatten().collect_vec()
+        std::mem::take(&mut self.changes).into_iter().flatten().collect()
     }
 
     /// Returns the time with which the transaction's writes are dated.

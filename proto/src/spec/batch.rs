@@ -1,10 +1,11 @@
 //! Jobs that run a Slurm script: the data behind Slurm's variables and commands inside the job.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 /// The facts about a job's script that the queue needs. Everything else is in the container's definition.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobBatch {
     /// Number of tasks of the script's steps, spread over all containers; the script itself runs once, in the first
@@ -37,7 +38,7 @@ impl JobBatch {
 }
 
 /// The indices of an array of jobs.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArrayBounds {
     pub count: u32,
     pub first: u32,
@@ -62,7 +63,7 @@ impl ArrayBounds {
 }
 
 /// A node as shown to users of the queue.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueNode {
     pub name: String,
@@ -73,7 +74,7 @@ pub struct QueueNode {
     pub nano_cpus: u64,
     pub memory: u64,
     /// Number of devices by kind.
-    pub devices: SortedMap<String, u32>,
+    pub devices: BTreeMap<String, u32>,
     /// Resources that the node's jobs use.
     pub taken_nano_cpus: u64,
     pub taken_memory: u64,

@@ -1,11 +1,11 @@
 //! The cluster's other records: nodes, networks, volumes, secrets, configs.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, Ipv6Addr},
     time::Duration,
 };
 
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// A machine of the cluster.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
     pub id: NodeId,
     pub meta: Meta,
@@ -51,7 +51,7 @@ impl Node {
 
     /// Returns its own addresses on the routing mesh's network, at most one of each family.
     pub fn mesh_addresses(&self) -> Vec<IpAddr> {
-        self.mesh_address.into_iter().chain(self.mesh_address6.map(IpAddr::V6)).collect_vec()
+        self.mesh_address.into_iter().chain(self.mesh_address6.map(IpAddr::V6)).collect()
     }
 
     /// Returns the address for traffic between containers; `None` while the cluster is this node alone.
@@ -64,7 +64,7 @@ impl Node {
 }
 
 /// A manager's membership in raft.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftMember {
     pub id: u64,
     /// Whether the leader could reach it at the last attempt.
@@ -72,11 +72,11 @@ pub struct RaftMember {
 }
 
 /// The settings that users can change on a node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeSpec {
     pub name: Option<String>,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     pub availability: Availability,
     pub role: Role,
 }
@@ -99,7 +99,7 @@ pub enum Role {
 }
 
 /// A node's machine, as its agent describes it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeDescription {
     pub hostname: String,
@@ -108,9 +108,9 @@ pub struct NodeDescription {
     pub nano_cpus: u64,
     pub memory: u64,
     pub engine_version: String,
-    pub engine_labels: SortedMap<String, String>,
+    pub engine_labels: BTreeMap<String, String>,
     /// Counted generic resources by kind.
-    pub generic_resources: SortedMap<String, u64>,
+    pub generic_resources: BTreeMap<String, u64>,
     /// Its devices, which are assigned to tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<DeviceKind>,
@@ -129,7 +129,7 @@ pub struct NodeDescription {
 }
 
 /// A node's certificate, as its agent describes it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeTls {
     /// PEM of the roots that it trusts.
@@ -140,7 +140,7 @@ pub struct NodeTls {
     pub issuer_key: Vec<u8>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeStatus {
     pub state: NodeState,
@@ -163,7 +163,7 @@ pub enum NodeState {
 }
 
 /// A network of the cluster, or of one project.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterNetwork {
     pub id: NetworkId,
     pub meta: Meta,
@@ -196,7 +196,7 @@ impl ClusterNetwork {
 }
 
 /// A volume of a project, created on each node that needs it.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterVolume {
     pub id: VolumeId,
     pub meta: Meta,
@@ -216,12 +216,12 @@ pub struct ClusterVolume {
 }
 
 /// A secret's record. The bytes are encrypted before they reach a disk.
-#[derive(Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
     pub id: SecretId,
     pub meta: Meta,
     pub name: String,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     pub data: Vec<u8>,
     /// The driver that fills in the text's placeholders on the node, before a container sees it.
     #[serde(default)]
@@ -236,12 +236,12 @@ impl std::fmt::Debug for Secret {
 }
 
 /// A config's record.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     pub id: ConfigId,
     pub meta: Meta,
     pub name: String,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     pub data: Vec<u8>,
     /// The driver that fills in the text's placeholders on the node, before a container sees it.
     #[serde(default)]
@@ -249,15 +249,15 @@ pub struct Config {
 }
 
 /// A driver by name, with its options.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DriverChoice {
     pub name: String,
-    pub options: SortedMap<String, String>,
+    pub options: BTreeMap<String, String>,
 }
 
 /// The cluster itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     pub id: ClusterId,
     pub meta: Meta,
@@ -278,10 +278,10 @@ pub struct Cluster {
 }
 
 /// The settings that users can change on the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterSpec {
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// The time between an agent's heartbeats.
     pub heartbeat: Duration,
     /// How long a node's certificate is valid.
@@ -306,7 +306,7 @@ pub struct ClusterSpec {
 impl Default for ClusterSpec {
     fn default() -> Self {
         Self {
-            labels: SortedMap::new(),
+            labels: BTreeMap::new(),
             heartbeat: Duration::from_secs(5),
             certificate_life: Duration::from_secs(90 * 24 * 3600),
             force_rotate: 0,
@@ -321,7 +321,7 @@ impl Default for ClusterSpec {
 }
 
 /// The certificates by which nodes trust each other, and the secrets with which new ones join.
-#[derive(Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pki {
     /// PEM of the root.
     pub root: String,
@@ -338,7 +338,7 @@ pub struct Pki {
 }
 
 /// The next root, which is taking over.
-#[derive(Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotation {
     pub root: String,
     pub key: String,

@@ -1,15 +1,14 @@
 //! A container as a user defines it: everything that `docker run` and a compose service can express.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use super::{Mount, NetworkAttachment, Resources, RunAs, Ulimit};
 
 /// The full definition of a container. Values that are `None` or empty come from the image or from the daemon's
 /// defaults.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "snake_case")]
 pub struct ContainerSpec {
     /// The name, without a slash; empty lets the engine choose one.
@@ -32,8 +31,8 @@ pub struct ContainerSpec {
     pub group_add: Vec<String>,
     pub hostname: Option<String>,
     pub domainname: Option<String>,
-    pub labels: SortedMap<String, String>,
-    pub annotations: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
     pub tty: bool,
     pub open_stdin: bool,
     pub stdin_once: bool,
@@ -72,11 +71,11 @@ pub struct ContainerSpec {
     pub resources: Resources,
     pub security: Security,
     pub namespaces: Namespaces,
-    pub sysctls: SortedMap<String, String>,
+    pub sysctls: BTreeMap<String, String>,
     pub ulimits: Vec<Ulimit>,
     /// Size of `/dev/shm` in bytes; `None` is 64 MiB.
     pub shm_size: Option<u64>,
-    pub storage_options: SortedMap<String, String>,
+    pub storage_options: BTreeMap<String, String>,
     pub oom_kill_disable: bool,
     pub oom_score_adj: Option<i32>,
     pub logging: Logging,
@@ -95,7 +94,7 @@ pub struct ContainerSpec {
 }
 
 /// Settings that Docker's clients store with a container and read again when they inspect it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Noted {
     /// Standard input, output and error: which of them the client attached to.
@@ -122,7 +121,7 @@ pub enum PullPolicy {
 }
 
 /// A command that checks whether a container is healthy.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Healthcheck {
     /// `["NONE"]`, `["CMD", …]` or `["CMD-SHELL", text]`; empty keeps the image's test.
@@ -163,7 +162,7 @@ pub enum NetworkMode {
 }
 
 /// A published port or range.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PortSpec {
     /// The address on the host; `None` means all of them.
@@ -237,7 +236,7 @@ impl PortSpec {
 }
 
 /// The namespaces that are shared with the host or with another container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Namespaces {
     pub pid: NamespaceMode,
@@ -264,7 +263,7 @@ pub enum NamespaceMode {
 }
 
 /// The privileges of a container's processes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Security {
     pub privileged: bool,
@@ -293,16 +292,16 @@ pub enum SeccompChoice {
 }
 
 /// The destination of a container's output.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Logging {
     /// `None` is the daemon's default, `json-file` with rotation.
     pub driver: Option<String>,
-    pub options: SortedMap<String, String>,
+    pub options: BTreeMap<String, String>,
 }
 
 /// A command that runs in the container after its start or before its stop.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Hook {
     pub command: Vec<String>,
@@ -313,7 +312,7 @@ pub struct Hook {
 }
 
 /// A secret or a config that is mounted into the container as a file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FileMount {
     /// The name of the source in the compose file, for messages.

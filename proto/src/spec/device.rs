@@ -1,10 +1,11 @@
 //! Devices of a node, and their assignment to containers.
 
-use hoist_toolbox::{DeserializeFields, SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 
 /// Devices that are interchangeable, except for their facts.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeviceKind {
     /// `vendor.com/class`, or a plain word for a counter.
@@ -13,8 +14,8 @@ pub struct DeviceKind {
     /// Capabilities that requests can name, such as `gpu`.
     pub capabilities: Vec<String>,
     /// Names that stand for several devices, such as `all`.
-    #[serde(skip_serializing_if = "SortedSet::is_empty")]
-    pub groups: SortedSet<String>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub groups: BTreeSet<String>,
     /// Any container can use them at any time; their use is not counted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub open: bool,
@@ -41,7 +42,7 @@ pub enum DeviceSource {
 }
 
 /// One device.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeDevice {
     /// The unique name under which the device is counted: a UUID if it has one.
@@ -66,7 +67,7 @@ pub struct NodeDevice {
 }
 
 /// The use of a device by a container that is not a task of the cluster.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocalHold {
     /// The container's name.
@@ -77,7 +78,7 @@ pub struct LocalHold {
 }
 
 /// Facts about a device; unknown ones are empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeviceFacts {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -108,12 +109,12 @@ pub struct DeviceFacts {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub numa: Option<u32>,
     /// Proximity to other devices of the kind, by their names; greater is nearer.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub links: SortedMap<String, u32>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub links: BTreeMap<String, u32>,
 }
 
 /// A device, or a part of it, that is assigned to a container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AssignedDevice {
     pub kind: String,
@@ -131,7 +132,7 @@ pub struct AssignedDevice {
 }
 
 /// Current measurements of a device; those that are not available are left out.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceFigures {
     /// Percentage of the last sampling period in which the device was busy.
@@ -161,7 +162,7 @@ pub struct DeviceFigures {
 }
 
 /// A process that uses a device.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceProcess {
     /// The process ID on the host, not in a container.
@@ -173,7 +174,7 @@ pub struct DeviceProcess {
 }
 
 /// Use of assigned devices, since they were assigned or since the node's daemon started.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceUse {
     /// Measured device time; a share of a device counts as that fraction.

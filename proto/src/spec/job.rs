@@ -1,8 +1,7 @@
 //! Jobs, which wait until they can run; and the queue that they wait in.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +9,7 @@ use super::{ContainerSpec, DeviceRequest, DeviceUse, JobBatch, Meta, RegistryAut
 use crate::id::{ClusterId, JobId, NodeId, ServiceId};
 
 /// One job. An array consists of several jobs, each with a different [`ArrayIndex`].
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Job {
     pub id: JobId,
     pub meta: Meta,
@@ -42,7 +41,7 @@ impl Job {
 }
 
 /// A job's index in its array.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArrayIndex {
     pub index: u32,
     /// Maximum number of the array's jobs that run at once; 0 means no limit.
@@ -50,7 +49,7 @@ pub struct ArrayIndex {
 }
 
 /// A user's request for a job.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobSpec {
     pub name: String,
@@ -91,7 +90,7 @@ pub struct JobSpec {
     pub begin: Option<Timestamp>,
     /// The job is ended if it has not started by then.
     pub deadline: Option<Timestamp>,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// The exact image, if a node of the cluster had it when the job was submitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<TaskImage>,
@@ -105,7 +104,7 @@ pub struct JobSpec {
 }
 
 /// The place of a job's checkpoints.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobCheckpoint {
     /// A directory that the nodes share. `None` is a local directory on each node; the job can then continue only if it
@@ -114,7 +113,7 @@ pub struct JobCheckpoint {
 }
 
 /// A signal that each of a job's tasks receives some time before the time limit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobWarning {
     /// `USR1`, `SIGUSR1` or a number.
     pub signal: String,
@@ -122,7 +121,7 @@ pub struct JobWarning {
 }
 
 /// Processors, memory and devices.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobResources {
     /// Billionths of a processor.
@@ -130,7 +129,7 @@ pub struct JobResources {
     /// Bytes.
     pub memory: u64,
     /// Number of devices by kind.
-    pub devices: SortedMap<String, u32>,
+    pub devices: BTreeMap<String, u32>,
     /// Requests for more than a number of devices: a certain model, a share of a device, or particular devices.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<DeviceRequest>,
@@ -144,7 +143,7 @@ impl JobResources {
             capabilities: vec![vec![kind.clone()]],
             ..DeviceRequest::default()
         });
-        counted.chain(self.requests.iter().cloned()).collect_vec()
+        counted.chain(self.requests.iter().cloned()).collect()
     }
 }
 
@@ -161,7 +160,7 @@ pub enum JobLayout {
 }
 
 /// A dependency on another job.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobDependency {
     /// The other job's number; in an array, `index` selects one job, otherwise all of them count.
     pub job: u64,
@@ -188,7 +187,7 @@ pub enum JobCondition {
 }
 
 /// The state of a job.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobStatus {
     pub state: JobState,
@@ -273,7 +272,7 @@ impl std::fmt::Display for JobState {
 }
 
 /// The queue's rules and the recorded usage. There is one queue per cluster.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Queue {
     pub id: ClusterId,
     pub meta: Meta,
@@ -285,12 +284,12 @@ pub struct Queue {
     /// Usage that counts against fair share: device milliseconds that decay over time, by user and project.
     pub fading: Vec<Fading>,
     /// Recurring jobs, by name.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub crons: SortedMap<String, Cron>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub crons: BTreeMap<String, Cron>,
 }
 
 /// A recurring job.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cron {
     pub spec: CronSpec,
     pub user: String,
@@ -309,7 +308,7 @@ pub struct Cron {
 }
 
 /// A schedule, and the job that it creates.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CronSpec {
     /// Five cron fields, or a word such as `@daily`.
@@ -324,13 +323,13 @@ pub struct CronSpec {
 }
 
 /// The queue's rules, as set by its admins.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct QueueSpec {
     /// The first partition is the default; an empty list means one partition of all nodes.
     pub partitions: Vec<PartitionSpec>,
-    pub users: SortedMap<String, AccountSpec>,
-    pub projects: SortedMap<String, AccountSpec>,
+    pub users: BTreeMap<String, AccountSpec>,
+    pub projects: BTreeMap<String, AccountSpec>,
     pub reservations: Vec<ReservationSpec>,
     /// Usage counts half after this many hours.
     pub half_life_hours: u32,
@@ -361,8 +360,8 @@ impl Default for QueueSpec {
     fn default() -> Self {
         Self {
             partitions: Vec::new(),
-            users: SortedMap::new(),
-            projects: SortedMap::new(),
+            users: BTreeMap::new(),
+            projects: BTreeMap::new(),
             reservations: Vec::new(),
             half_life_hours: 7 * 24,
             aging_hours: 24,
@@ -378,7 +377,7 @@ impl Default for QueueSpec {
 }
 
 /// A group of nodes with separate rules.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PartitionSpec {
     pub name: String,
@@ -413,7 +412,7 @@ pub enum IdleAction {
 }
 
 /// Fair share and limits of a user or project.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AccountSpec {
     /// Weight in the fair share; `None` means 1.
@@ -424,7 +423,7 @@ pub struct AccountSpec {
 }
 
 /// Nodes that are reserved for some time.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReservationSpec {
     pub name: String,
@@ -439,7 +438,7 @@ pub struct ReservationSpec {
 }
 
 /// An account's usage on one day.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageRow {
     /// `2026-11-28`, UTC, of the job's end.
     pub day: String,
@@ -454,7 +453,7 @@ pub struct UsageRow {
 }
 
 /// Usage that counts against an account's fair share.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Fading {
     pub user: String,
     pub project: Option<String>,
@@ -464,7 +463,7 @@ pub struct Fading {
 }
 
 /// A job, or an array of jobs, to be submitted.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobRequest {
     pub spec: JobSpec,
@@ -476,7 +475,7 @@ pub struct JobRequest {
 }
 
 /// Changes to a job in the queue; `None` leaves a setting as it is.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct JobChange {
     pub priority: Option<i32>,
@@ -502,7 +501,7 @@ impl JobChange {
 }
 
 /// An array of jobs with the same spec, each with an index.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArrayRequest {
     pub indices: Vec<u32>,
     /// Maximum number of jobs that run at once; 0 means no limit.
@@ -511,7 +510,7 @@ pub struct ArrayRequest {
 }
 
 /// The result of submitting a job or an array.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submitted {
     pub number: u64,
     pub jobs: Vec<JobId>,

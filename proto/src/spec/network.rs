@@ -1,9 +1,11 @@
 //! Networks as users define them, and a container's connections to them.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+};
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Meta, Protocol};
 use crate::id::{AttachmentId, NetworkId, NodeId, ServiceId};
@@ -19,14 +21,14 @@ pub fn encrypted(value: &str) -> Option<bool> {
 }
 
 /// A network as a user defines it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkSpec {
     pub name: String,
     /// `bridge`, `host`, `none`, `overlay`, `macvlan`, `ipvlan`; empty is `bridge`.
     pub driver: String,
-    pub options: SortedMap<String, String>,
-    pub labels: SortedMap<String, String>,
+    pub options: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// Whether it has no connection to other networks.
     pub internal: bool,
     pub attachable: bool,
@@ -49,8 +51,8 @@ impl Default for NetworkSpec {
         Self {
             name: String::new(),
             driver: String::new(),
-            options: SortedMap::new(),
-            labels: SortedMap::new(),
+            options: BTreeMap::new(),
+            labels: BTreeMap::new(),
             internal: false,
             attachable: false,
             ingress: false,
@@ -64,16 +66,16 @@ impl Default for NetworkSpec {
 }
 
 /// The source of a network's addresses. With empty `pools`, the daemon chooses a free range.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IpamSpec {
     /// Empty or `default`.
     pub driver: String,
-    pub options: SortedMap<String, String>,
+    pub options: BTreeMap<String, String>,
     pub pools: Vec<IpamPool>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IpamPool {
     /// `address/prefix`.
@@ -82,11 +84,11 @@ pub struct IpamPool {
     pub ip_range: Option<String>,
     pub gateway: Option<IpAddr>,
     /// Addresses that containers never get, each with a name.
-    pub aux_addresses: SortedMap<String, IpAddr>,
+    pub aux_addresses: BTreeMap<String, IpAddr>,
 }
 
 /// A container's requested connection to a network.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkAttachment {
     /// Name or id of the network.
@@ -101,7 +103,7 @@ pub struct NetworkAttachment {
     pub link_local: Vec<IpAddr>,
     pub mac: Option<String>,
     pub interface_name: Option<String>,
-    pub driver_options: SortedMap<String, String>,
+    pub driver_options: BTreeMap<String, String>,
     /// Networks are connected in order from the highest to the lowest.
     pub priority: i32,
     /// The network with the highest value provides the default route.
@@ -109,7 +111,7 @@ pub struct NetworkAttachment {
 }
 
 /// The settings of a network that spans nodes, as assigned by the allocator; the same on every node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkAllocation {
     /// The network's VXLAN identifier, 24 bits.
     pub vni: u32,
@@ -120,7 +122,7 @@ pub struct NetworkAllocation {
 }
 
 /// The addresses and names of a task or a service on a network that spans nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkAddresses {
     pub network: NetworkId,
     /// At most one of each family.
@@ -130,7 +132,7 @@ pub struct NetworkAddresses {
 }
 
 /// A container on a network that spans nodes, when it does not belong to a task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     pub id: AttachmentId,
     pub meta: Meta,
@@ -149,7 +151,7 @@ pub struct Attachment {
 
 /// A member of a network that spans nodes, as the network's nodes need to know it: a task, another container, or a
 /// node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkMember {
     /// A task's id, or a prefixed one for other members; unique on the network.
     pub id: String,
@@ -173,7 +175,7 @@ pub struct NetworkMember {
 }
 
 /// A service's virtual address on a network that spans nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VirtualService {
     pub service: ServiceId,
     pub network: NetworkId,
@@ -186,7 +188,7 @@ pub struct VirtualService {
 }
 
 /// A port of every node that leads to a port of a service's tasks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MeshPort {
     pub protocol: Protocol,
     pub published: u16,
@@ -194,7 +196,7 @@ pub struct MeshPort {
 }
 
 /// A service's ports on the routing mesh.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshPorts {
     pub network: NetworkId,
     pub ports: Vec<MeshPort>,

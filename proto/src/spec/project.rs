@@ -3,9 +3,8 @@
 //! These are the bodies and the event lines of `/hoist/v1/projects`. The project itself is sent as the canonical JSON
 //! of `hoist compose config`.
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -14,7 +13,7 @@ use super::{
 use crate::id::NodeId;
 
 /// The body of `plan`, `up` and `create`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct UpRequest {
     /// The compose project, as canonical JSON.
     pub project: serde_json::Value,
@@ -22,12 +21,12 @@ pub struct UpRequest {
     pub options: UpOptions,
     /// Credentials for registries, by the image that a service names: values of Docker's `X-Registry-Auth` header. Used
     /// only for this request's pulls, and not stored.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub credentials: SortedMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub credentials: BTreeMap<String, String>,
     /// The secrets, configs and profiles that the project reads from files, by path: the files are the client's, and
     /// the manager that plans may be on another machine. The manager reads missing ones from its own disk.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub files: SortedMap<String, GivenFile>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub files: BTreeMap<String, GivenFile>,
     /// Paths that services mount and that exist only on the client's disks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_paths: Vec<String>,
@@ -56,7 +55,7 @@ impl fmt::Debug for GivenFile {
 }
 
 /// Options of `up`. Every field has the meaning of Compose's flag with that name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpOptions {
     /// Services to start, with their dependencies; empty means all.
@@ -70,7 +69,7 @@ pub struct UpOptions {
     /// Suppresses the warning about orphans.
     pub ignore_orphans: bool,
     /// Number of tasks by service; overrides the file.
-    pub scale: SortedMap<String, u32>,
+    pub scale: BTreeMap<String, u32>,
     /// Overrides every service's `pull_policy`.
     pub pull: Option<PullPolicy>,
     /// Maximum number of images that are fetched at once; `None` means no limit.
@@ -93,7 +92,7 @@ pub struct UpOptions {
 }
 
 /// The body of `down`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DownOptions {
     /// Removes only these services; their networks and volumes stay.
@@ -120,7 +119,7 @@ pub enum ImageRemoval {
 }
 
 /// The body of `stop`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StopOptions {
     /// Empty means all.
@@ -130,7 +129,7 @@ pub struct StopOptions {
 }
 
 /// The body of `start`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StartOptions {
     /// Empty means all.
@@ -141,14 +140,14 @@ pub struct StartOptions {
 }
 
 /// The body of `scale`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScaleOptions {
-    pub scale: SortedMap<String, u32>,
+    pub scale: BTreeMap<String, u32>,
 }
 
 /// The body of `rm`: removes stopped containers of services.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RmOptions {
     /// Empty means all.
@@ -162,7 +161,7 @@ pub struct RmOptions {
 }
 
 /// The steps that `up` would take, each with its cause.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Plan {
     pub project: String,
@@ -171,7 +170,7 @@ pub struct Plan {
 }
 
 /// One change of one object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanStep {
     pub action: PlanAction,
     pub resource: ResourceKind,
@@ -327,7 +326,7 @@ pub enum ProjectEvent {
 }
 
 /// A running service, and the ports at which it can be reached.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceReady {
     pub name: String,
     pub tasks: u32,
@@ -335,12 +334,12 @@ pub struct ServiceReady {
 }
 
 /// An entry of `GET /hoist/v1/projects`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProjectSummary {
     pub name: String,
     /// Number of tasks in each state, in Docker's words: `running`, `exited`, `created`.
-    pub states: SortedMap<String, u32>,
+    pub states: BTreeMap<String, u32>,
     pub working_dir: String,
     pub config_files: Vec<String>,
 }
@@ -348,13 +347,13 @@ pub struct ProjectSummary {
 impl ProjectSummary {
     /// Returns the status as `compose ls` shows it: `exited(1), running(2)`.
     pub fn status(&self) -> String {
-        let parts: Vec<String> = self.states.iter().map(|(state, count)| format!("{state}({count})")).collect_vec();
+        let parts: Vec<String> = self.states.iter().map(|(state, count)| format!("{state}({count})")).collect();
         parts.join(", ")
     }
 }
 
 /// The response to `GET /hoist/v1/projects/{name}`.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ProjectDetail {
     pub summary: ProjectSummary,
     pub services: Vec<Service>,

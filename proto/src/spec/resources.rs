@@ -1,10 +1,11 @@
 //! Limits, reservations and devices.
 
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 /// A container's limits and reservations.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {
     /// Billionths of a CPU.
@@ -44,10 +45,10 @@ pub struct Resources {
     pub reserved_nano_cpus: Option<u64>,
     pub reserved_memory: Option<u64>,
     /// Generic resources reserved on the node, by kind: `--generic-resource gpu=2`.
-    pub reserved_generic: SortedMap<String, u64>,
+    pub reserved_generic: BTreeMap<String, u64>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeviceMapping {
     pub host: String,
@@ -66,11 +67,11 @@ impl Resources {
                 capabilities: vec![vec![kind.clone()]],
                 ..DeviceRequest::default()
             });
-        self.device_requests.iter().cloned().chain(generic).collect_vec()
+        self.device_requests.iter().cloned().chain(generic).collect()
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeviceRequest {
     pub driver: Option<String>,
@@ -79,7 +80,7 @@ pub struct DeviceRequest {
     pub device_ids: Vec<String>,
     /// A device has to have all capabilities of any one inner list.
     pub capabilities: Vec<Vec<String>>,
-    pub options: SortedMap<String, String>,
+    pub options: BTreeMap<String, String>,
 }
 
 impl DeviceRequest {
@@ -91,7 +92,7 @@ impl DeviceRequest {
             text.push_str(&format!(" ({})", self.device_ids.join(", ")));
         }
         if !self.options.is_empty() {
-            let options: Vec<String> = self.options.iter().map(|(key, value)| format!("{key}={value}")).collect_vec();
+            let options: Vec<String> = self.options.iter().map(|(key, value)| format!("{key}={value}")).collect();
             text.push_str(&format!(" with {}", options.join(", ")));
         }
         text

@@ -1,10 +1,9 @@
 //! The identity of unprivileged users, whose jobs run as themselves.
 
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The user and groups of all processes of a container, whatever its image or a later command requests.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RunAs {
     pub uid: u32,

@@ -1,8 +1,7 @@
 //! A service: the definition from which tasks are created and kept running.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +9,7 @@ use super::{MeshPorts, NetworkAddresses, TaskSpec};
 use crate::id::ServiceId;
 
 /// The metadata of every record in the store.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Meta {
     /// The log index of its last change. An update names the version on which it is based.
@@ -20,7 +19,7 @@ pub struct Meta {
 }
 
 /// A service of the cluster.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Service {
     pub id: ServiceId,
     pub meta: Meta,
@@ -39,12 +38,12 @@ pub struct Service {
 }
 
 /// The definition of a service, as a user sets it.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceSpec {
     /// Unique in the cluster: `project_service` for a compose service.
     pub name: String,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// Set for services that come from a compose file.
     pub compose: Option<ComposeOrigin>,
     pub mode: ServiceMode,
@@ -64,7 +63,7 @@ pub struct ServiceSpec {
 }
 
 /// The compose file that a service comes from.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ComposeOrigin {
     pub project: String,
@@ -125,7 +124,7 @@ pub enum Lifecycle {
 }
 
 /// A service that must have reached a certain state before this one starts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dependency {
     /// The other's [`ServiceSpec::name`].
     pub service: String,
@@ -150,7 +149,7 @@ pub enum DependencyCondition {
 }
 
 /// When the orchestrator replaces a task that ended (`deploy.restart_policy`).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceRestart {
     pub condition: RestartCondition,
@@ -182,7 +181,7 @@ pub enum RestartCondition {
 }
 
 /// The nodes on which tasks may run, and those that are preferred.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Placement {
     /// `node.labels.disk==ssd`, …
@@ -214,7 +213,7 @@ impl PlacementStrategy {
     ///
     /// # Errors
     /// Fails if the value is neither of the two.
-    pub fn of_labels(labels: &SortedMap<String, String>) -> Result<Self, String> {
+    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
         match labels.get(Self::LABEL).map(String::as_str) {
             None | Some("spread") => Ok(Self::Spread),
             Some("binpack") => Ok(Self::Binpack),
@@ -246,7 +245,7 @@ impl Rebalance {
     ///
     /// # Errors
     /// Fails if the value is neither of the two.
-    pub fn of_labels(labels: &SortedMap<String, String>) -> Result<Self, String> {
+    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
         match labels.get(Self::LABEL).map(String::as_str) {
             None | Some("on-request") => Ok(Self::OnRequest),
             Some("auto") => Ok(Self::Auto),
@@ -273,7 +272,7 @@ impl VolumePolicy {
     ///
     /// # Errors
     /// Fails if the value is neither of the two.
-    pub fn of_labels(labels: &SortedMap<String, String>) -> Result<Self, String> {
+    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
         match labels.get(Self::LABEL).map(String::as_str) {
             None | Some("stay") => Ok(Self::Stay),
             Some("anywhere") => Ok(Self::Anywhere),
@@ -283,7 +282,7 @@ impl VolumePolicy {
 }
 
 /// How tasks are replaced.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpdateConfig {
     /// How many at once; 0 means all.
@@ -335,7 +334,7 @@ pub enum EndpointMode {
 }
 
 /// The progress of an update.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateStatus {
     pub state: UpdateState,
     pub started: Timestamp,

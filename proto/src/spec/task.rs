@@ -1,8 +1,8 @@
 //! A task: one instance of a service. It belongs to at most one node, and never moves.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use hoist_toolbox::{DeserializeFields, SortedMap, json};
+use hoist_toolbox::json;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// One instance of a service.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Task {
     pub id: TaskId,
     pub meta: Meta,
@@ -45,7 +45,7 @@ pub struct Task {
     pub restarts: u32,
     /// The [`super::Service::spec_hash`] of each dependency with `restart: true` when this task was started.
     #[serde(default)]
-    pub started_with: SortedMap<String, String>,
+    pub started_with: BTreeMap<String, String>,
     /// The task's addresses on networks that span nodes, assigned by the allocator.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<NetworkAddresses>,
@@ -85,7 +85,7 @@ impl Task {
 }
 
 /// What a task runs, and where it may run.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskSpec {
     /// The container, without a name: each task has a different one.
@@ -122,7 +122,7 @@ pub struct TaskSpec {
 }
 
 /// The settings of a task's checkpoints.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskCheckpoint {
     /// A directory on the node, which other nodes may share; `None` means a directory of the agent.
     pub dir: Option<String>,
@@ -147,7 +147,7 @@ pub enum CheckpointOutcome {
 }
 
 /// An image that a node has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskImage {
     /// The digest of the image's configuration.
     pub id: String,
@@ -160,7 +160,7 @@ pub struct TaskImage {
 pub struct RegistryAuth(pub String);
 
 /// Credentials for a registry: the content of a [`RegistryAuth`].
-#[derive(Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Credentials {
     pub username: String,
@@ -280,7 +280,7 @@ impl std::fmt::Display for TaskState {
 }
 
 /// The reported state of a task.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskStatus {
     pub state: TaskState,
@@ -322,14 +322,14 @@ impl TaskStatus {
 }
 
 /// A task's address on a network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskAddress {
     pub network: String,
     pub address: std::net::IpAddr,
 }
 
 /// A published port.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PublishedPort {
     /// The host's address; unspecified for all of that family.
     pub host_ip: std::net::IpAddr,

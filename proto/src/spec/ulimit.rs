@@ -2,10 +2,9 @@
 
 use std::str::FromStr;
 
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ulimit {
     pub name: String,
     /// -1 is unlimited.

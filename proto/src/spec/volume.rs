@@ -1,10 +1,11 @@
 //! Mounts and volumes.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// Something mounted into a container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mount {
     pub kind: MountKind,
@@ -27,8 +28,8 @@ pub struct Mount {
     pub subpath: Option<String>,
     /// (volume) driver, options and labels of a volume that is created on demand.
     pub driver: Option<String>,
-    pub driver_options: SortedMap<String, String>,
-    pub labels: SortedMap<String, String>,
+    pub driver_options: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// (tmpfs) bytes.
     pub tmpfs_size: Option<u64>,
     /// (tmpfs) permission bits.
@@ -50,12 +51,12 @@ pub enum MountKind {
 }
 
 /// A named volume as a user defines it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeSpec {
     pub name: String,
     /// Empty is `local`.
     pub driver: String,
-    pub driver_options: SortedMap<String, String>,
-    pub labels: SortedMap<String, String>,
+    pub driver_options: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
 }

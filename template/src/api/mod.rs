@@ -14,7 +14,6 @@
 use std::{collections::HashMap, rc::Rc, sync::LazyLock};
 
 use base64::Engine;
-use hoist_toolbox::Collect;
 use serde_json::Value as Json;
 
 use crate::value::{Map, Object, Of, Value};
@@ -134,7 +133,7 @@ impl Shape {
         let mut lines = text.lines();
         let head = lines.next().unwrap_or_default();
         let (name, form) = head.split_once(' ').map_or((head, None), |(name, form)| (name, Some(form)));
-        Self { name, form, fields: lines.filter_map(Field::parse).collect_vec() }
+        Self { name, form, fields: lines.filter_map(Field::parse).collect() }
     }
 
     /// Converts JSON to a value of this type; anything but an object is kept as it is.
@@ -165,7 +164,7 @@ impl Shape {
             });
             field.of.value(json.unwrap_or_default())
         };
-        Object { shape: self, fields: self.fields.iter().map(field).collect_vec(), others: Default::default() }
+        Object { shape: self, fields: self.fields.iter().map(field).collect(), others: Default::default() }
     }
 }
 
@@ -252,7 +251,7 @@ impl Type {
             }
             (Self::Mode, Json::Number(number)) if number.is_i64() => Value::Mode(number.as_i64().unwrap_or_default()),
             (Self::List(of) | Self::Pair(of), Json::Array(values)) => {
-                Value::list(values.into_iter().map(|value| of.value(value)).collect_vec())
+                Value::list(values.into_iter().map(|value| of.value(value)).collect())
             }
             (Self::Map { by_port, of }, json @ (Json::Null | Json::Object(_))) => {
                 let unset = json.is_null();

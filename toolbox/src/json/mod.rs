@@ -4,8 +4,6 @@
 //! `serde_json`'s three, that would be a sixth of the program. So `serde_json` only parses, and all types are read from
 //! the result by one small deserializer. Unlike with `serde_json`'s, a struct's fields cannot be given as the items of
 //! an array, strings cannot be borrowed, and the limits on depth and numbers also hold for fields that are ignored.
-//!
-//! A crate reuses the code that the crates below it have generated. [`shared_json!`](crate::shared_json) makes use of that.
 
 mod name;
 mod reader;
@@ -20,8 +18,6 @@ use serde_json::{Error, Value};
 
 use reader::Reader;
 use tape::Tape;
-
-use crate::SortedMap;
 
 /// Reads JSON text. An error has the position of a fault in the syntax, or the path of a wrong value.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
@@ -135,17 +131,3 @@ fn untyped(text: Result<Vec<u8>, Error>) -> Result<Value, Error> {
 fn indented(text: Result<Vec<u8>, Error>) -> Result<String, Error> {
     serde_json::to_string_pretty(&untyped(text)?)
 }
-
-/// Generates the code that reads and writes these types in the calling crate, where the crates above it find it.
-/// Otherwise each of them that does not import another would generate its own.
-#[macro_export]
-macro_rules! shared_json {
-    ($($type:ty),* $(,)?) => {
-        #[doc(hidden)]
-        pub fn shared_json_code(bytes: &[u8]) {
-            $(let _ = $crate::json::from_slice::<$type>(bytes).map(|value| $crate::json::to_value(&value));)*
-        }
-    };
-}
-
-shared_json!(Value, String, Vec<String>, Option<String>, Option<Vec<String>>, SortedMap<String, String>, Option<u64>, Option<i64>, Option<u32>, Option<bool>);

@@ -1,13 +1,14 @@
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 
 use super::*;
-use crate::SortedMap;
 
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Mode {
     replicated: Option<Replicated>,
-    labels: SortedMap<String, String>,
+    labels: BTreeMap<String, String>,
     list: Vec<Replicated>,
 }
 
@@ -60,12 +61,12 @@ enum Shape {
 fn numbers_as_names_and_every_kind_of_variant() {
     let exact = |json: &str| {
         let document = Document::parse(json.as_bytes()).unwrap();
-        document.read_bare::<SortedMap<u16, Shape>>().map_err(|error| (document.path(), error))
+        document.read_bare::<BTreeMap<u16, Shape>>().map_err(|error| (document.path(), error))
     };
     let shapes = exact(r#"{"1":"Empty","2":{"Round":{"Replicas":4}},"3":{"Pair":[1,-2]},"4":{"Open":{"wide":true}}}"#);
     let round = Replicated { replicas: Some(4), kind: Kind::One };
     let all = [(1, Shape::Empty), (2, Shape::Round(round)), (3, Shape::Pair(1, -2)), (4, Shape::Open { wide: true })];
-    assert_eq!(shapes.unwrap(), SortedMap::from(all));
+    assert_eq!(shapes.unwrap(), BTreeMap::from(all));
     for (json, path, told) in [
         (r#"{"x":"Empty"}"#, "", r#"invalid type: string "x", expected u16"#),
         (r#"{"1":"Empty","2":{"Pair":[1,"b"]}}"#, "2.Pair[1]", r#"invalid type: string "b", expected i64"#),

@@ -1,6 +1,6 @@
 //! Parses the package databases of distributions: dpkg's and apk's.
 
-use hoist_toolbox::{Collect, SortedMap};
+use std::collections::BTreeMap;
 
 /// An installed package.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,17 +16,17 @@ pub(super) struct Package {
 }
 
 /// Parses blocks of `key: value` lines that are separated by empty lines.
-fn blocks<'t>(text: &'t str, separator: &'t str) -> impl Iterator<Item = SortedMap<&'t str, &'t str>> {
+fn blocks<'t>(text: &'t str, separator: &'t str) -> impl Iterator<Item = BTreeMap<&'t str, &'t str>> {
     let fields = move |block: &'t str| {
         let lines = block.lines().filter(|line| !line.starts_with([' ', '\t']));
-        lines.filter_map(|line| line.split_once(separator)).collect::<SortedMap<_, _>>()
+        lines.filter_map(|line| line.split_once(separator)).collect::<BTreeMap<_, _>>()
     };
     text.split("\n\n").map(fields).filter(|fields| !fields.is_empty())
 }
 
 /// Parses dpkg's `status`, or a file of `status.d`.
 pub(super) fn dpkg(text: &str) -> Vec<Package> {
-    let package = |fields: SortedMap<&str, &str>| {
+    let package = |fields: BTreeMap<&str, &str>| {
         let field = |name: &str| fields.get(name).map(|value| value.trim().to_owned()).unwrap_or_default();
         // Removed packages may still be listed.
         let installed = fields.get("Status").is_none_or(|status| status.trim().ends_with(" installed"));
@@ -40,12 +40,12 @@ pub(super) fn dpkg(text: &str) -> Vec<Package> {
             maintainer: field("Maintainer"),
         })
     };
-    blocks(text, ":").filter_map(package).collect_vec()
+    blocks(text, ":").filter_map(package).collect()
 }
 
 /// Parses apk's `installed`.
 pub(super) fn apk(text: &str) -> Vec<Package> {
-    let package = |fields: SortedMap<&str, &str>| {
+    let package = |fields: BTreeMap<&str, &str>| {
         let field = |name: &str| fields.get(name).map(|value| (*value).to_owned()).unwrap_or_default();
         let (name, version) = (field("P"), field("V"));
         (!name.is_empty() && !version.is_empty()).then(|| Package {
@@ -57,7 +57,7 @@ pub(super) fn apk(text: &str) -> Vec<Package> {
             maintainer: field("m"),
         })
     };
-    blocks(text, ":").filter_map(package).collect_vec()
+    blocks(text, ":").filter_map(package).collect()
 }
 
 /// Returns `ID` and `VERSION_ID` from an `os-release` file.

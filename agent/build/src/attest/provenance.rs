@@ -2,7 +2,6 @@
 
 use base64::Engine as _;
 use hoist_oci::{Attestation, Platform};
-use hoist_toolbox::Collect;
 use serde_json::{Map, Value, json};
 
 use super::moment;
@@ -32,9 +31,9 @@ pub(super) fn make<W: Worker>(solve: &Solve<W>, how: &Provenance, platform: &Pla
     {
         map.insert("args".into(), json!(request.args));
         map.insert("labels".into(), json!(request.labels));
-        let ids = |ids: Vec<&String>| ids.into_iter().map(|id| json!({ "id": id })).collect_vec();
-        map.insert("secrets".into(), json!(ids(request.secrets.keys().collect_vec())));
-        map.insert("ssh".into(), json!(ids(request.ssh.keys().collect_vec())));
+        let ids = |ids: Vec<&String>| ids.into_iter().map(|id| json!({ "id": id })).collect::<Vec<_>>();
+        map.insert("secrets".into(), json!(ids(request.secrets.keys().collect())));
+        map.insert("ssh".into(), json!(ids(request.ssh.keys().collect())));
     }
     let source = how.max.then(|| {
         let steps: Vec<Value> = solve
@@ -43,7 +42,7 @@ pub(super) fn make<W: Worker>(solve: &Solve<W>, how: &Provenance, platform: &Pla
             .iter()
             .enumerate()
             .map(|(id, node)| json!({ "id": id, "name": node.name, "line": node.span.start.line, "inputs": node.inputs() }))
-            .collect_vec();
+            .collect();
         let text = base64::prelude::BASE64_STANDARD.encode(&request.dockerfile);
         json!({ "filename": request.dockerfile_name, "language": "Dockerfile", "data": text, "steps": steps })
     });
@@ -58,7 +57,7 @@ pub(super) fn make<W: Worker>(solve: &Solve<W>, how: &Provenance, platform: &Pla
         });
         insert(&mut metadata, "source", source);
         let materials: Vec<Value> =
-            materials.into_iter().map(|(uri, digest)| json!({ "uri": uri, "digest": digest })).collect_vec();
+            materials.into_iter().map(|(uri, digest)| json!({ "uri": uri, "digest": digest })).collect();
         return Attestation {
             predicate_type: "https://slsa.dev/provenance/v0.2".into(),
             predicate: json!({
@@ -77,7 +76,7 @@ pub(super) fn make<W: Worker>(solve: &Solve<W>, how: &Provenance, platform: &Pla
     let mut metadata = json!({ "startedOn": times.0, "finishedOn": times.1 });
     insert(&mut metadata, "source", source);
     let dependencies: Vec<Value> =
-        materials.into_iter().map(|(uri, digest)| json!({ "uri": uri, "digest": digest })).collect_vec();
+        materials.into_iter().map(|(uri, digest)| json!({ "uri": uri, "digest": digest })).collect();
     Attestation {
         predicate_type: "https://slsa.dev/provenance/v1".into(),
         predicate: json!({
@@ -105,7 +104,7 @@ fn locals<W: Worker>(solve: &Solve<W>) -> Vec<Value> {
         NamedContext::Directory(_) => Some(json!({ "name": name })),
         NamedContext::Image(_) => None,
     });
-    main.chain(named).collect_vec()
+    main.chain(named).collect()
 }
 
 /// Returns everything that came from elsewhere: images, downloads, repositories; each with what identifies it.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use hoist_oci::Attestation;
 use hoist_toolbox::hex;
-use hoist_toolbox::{Collect, Order};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -72,7 +71,7 @@ fn scan(root: &Root) -> Result<(Vec<Package>, (String, String)), BuildError> {
             packages.extend(apk(&text));
         }
     }
-    packages.order();
+    packages.sort();
     packages.dedup();
     let release = match read("etc/os-release")? {
         Some(text) => Some(text),
@@ -82,8 +81,7 @@ fn scan(root: &Root) -> Result<(Vec<Package>, (String, String)), BuildError> {
 }
 
 fn document(name: &str, packages: &[Package], (id, version): &(String, String), created: &str) -> Value {
-    let listed: Vec<Value> =
-        packages.iter().enumerate().map(|(at, package)| entry(at, package, id, version)).collect_vec();
+    let listed: Vec<Value> = packages.iter().enumerate().map(|(at, package)| entry(at, package, id, version)).collect();
     let relations: Vec<Value> = (0..packages.len())
         .map(|at| {
             json!({
@@ -92,7 +90,7 @@ fn document(name: &str, packages: &[Package], (id, version): &(String, String), 
                 "relatedSpdxElement": format!("SPDXRef-Package-{at}"),
             })
         })
-        .collect_vec();
+        .collect();
     let identity = hex(&Sha256::digest(format!("{name} {created} {}", json!(listed))));
     json!({
         "spdxVersion": "SPDX-2.3",

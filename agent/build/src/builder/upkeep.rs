@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use hoist_toolbox::{Collect, task::Tracked};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::Builder;
@@ -54,8 +53,7 @@ impl<W: Worker> Builder<W> {
     pub(super) async fn reconcile(&self) -> Result<(), BuildError> {
         let kept: HashSet<String> = self.shared.worker.kept()?.into_iter().collect();
         let records = self.shared.cache.all()?;
-        let broken: Vec<String> =
-            records.broken(|layer| kept.contains(layer)).into_iter().map(str::to_owned).collect_vec();
+        let broken: Vec<String> = records.broken(|layer| kept.contains(layer)).into_iter().map(str::to_owned).collect();
         if !broken.is_empty() {
             self.shared.cache.forget(&broken)?;
         }
@@ -68,10 +66,8 @@ impl<W: Worker> Builder<W> {
         // The records are read after the layers: a layer that is kept in between is not in the list, and is not
         // released.
         let known = self.shared.cache.layers()?;
-        let loose: Vec<String> = kept
-            .into_iter()
-            .filter(|layer| !known.contains(layer) && !self.shared.cache.is_in_use(layer))
-            .collect_vec();
+        let loose: Vec<String> =
+            kept.into_iter().filter(|layer| !known.contains(layer) && !self.shared.cache.is_in_use(layer)).collect();
         if loose.is_empty() {
             return Ok(0);
         }
@@ -89,7 +85,7 @@ impl<W: Worker> Builder<W> {
             }
             schedule.not_before
         };
-        self.upkeep.runs.start(async move {
+        self.upkeep.runs.spawn(async move {
             let pause = tokio::time::sleep_until(not_before.into());
             if builder.upkeep.closing.run_until_cancelled(pause).await.is_none() {
                 return;
@@ -155,7 +151,7 @@ impl<W: Worker> Builder<W> {
                     usage_count: record.uses,
                     shared: record.own.as_ref().is_some_and(|own| of_images.contains(own)),
                 })
-                .collect_vec();
+                .collect();
             entries.extend(shared.mounts.list().into_iter().map(|(id, path, size, modified)| CacheEntry {
                 id,
                 parents: Vec::new(),

@@ -1,7 +1,8 @@
 //! Records of earlier releases, each of which lists all links of its tree. They are converted when a cache is opened.
 
-use hoist_toolbox::{DeserializeFields, json};
+use hoist_toolbox::json;
 use redb::{ReadableTable, ReadableTableMetadata, TableDefinition, WriteTransaction};
+use serde::Deserialize;
 
 use super::Record;
 use super::store::{LINKS, RECORDS};
@@ -9,7 +10,7 @@ use super::tree::SavedLink;
 
 const STEPS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("steps");
 
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 struct Whole {
     #[serde(default)]
     chain: Vec<SavedLink>,

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use hoist_toolbox::{Collect, DeserializeFields, json};
+use hoist_toolbox::json;
 use redb::{Database, Durability, ReadableTable, ReadableTableMetadata, TableDefinition};
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +33,7 @@ const MEMORY: usize = 16 << 20;
 const GATHER: Duration = Duration::from_secs(1);
 
 /// The record of a step.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Record {
     /// The id of the last link of its tree.
@@ -218,7 +218,7 @@ impl Cache {
         let bytes = serde_json::to_vec(&record).map_err(|error| self.error(error))?;
         // The other links were stored with the steps below. Only merged layers belong to no step, and they are at the
         // bottom of a tree, directly below the next step.
-        let links: Vec<SavedLink> = tree.down().take(2).map(Link::saved).collect_vec();
+        let links: Vec<SavedLink> = tree.down().take(2).map(Link::saved).collect();
         self.behind.journal(key, &bytes, &links).map_err(|error| self.error(error))
     }
 
@@ -305,7 +305,7 @@ impl Cache {
             let all = self.all_of(waiting)?;
             let busy = all.with_layer(|layer| in_use.contains_key(layer));
             let gone = keys.iter().filter(|key| all.steps.contains_key(*key) && !busy.contains(key.as_str()));
-            let gone: Vec<String> = gone.cloned().collect_vec();
+            let gone: Vec<String> = gone.cloned().collect();
             waiting.fresh.steps.extend(gone.iter().map(|key| (key.clone(), None)));
             Ok(gone)
         })
@@ -363,7 +363,7 @@ fn apply<T: for<'de> Deserialize<'de>>(all: &mut HashMap<String, T>, changes: &H
 
 #[cfg(test)]
 mod tests {
-    use hoist_toolbox::SortedMap;
+    use std::collections::BTreeMap;
 
     use super::*;
 
@@ -483,8 +483,7 @@ mod tests {
             let uses = cache.find("used", &cache.lease()).unwrap().map(|(record, _)| record.uses);
             (keys, uses, cache.alias("a").unwrap(), cache.layer("kept").unwrap().is_some())
         };
-        let digest =
-            LayerDigest { diff_id: hoist_oci::Digest::of(b"d"), archive: 1, files: 1, blobs: SortedMap::new() };
+        let digest = LayerDigest { diff_id: hoist_oci::Digest::of(b"d"), archive: 1, files: 1, blobs: BTreeMap::new() };
         for key in ["used", "held", "gone"] {
             put(&cache, key);
             cache.put_layer(key, &digest).unwrap();

@@ -1,11 +1,11 @@
 //! File trees in the cache. A tree is a list of links, each of which names the one below it, so that trees share all
 //! that they have in common and a further step costs one more link.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use hoist_toolbox::{DeserializeFields, SortedMap, hex};
-use serde::Serialize;
+use hoist_toolbox::hex;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::Record;
@@ -55,7 +55,7 @@ impl Drop for Link {
 }
 
 /// A link as it is stored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SavedLink {
     pub key: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -130,7 +130,7 @@ impl Live {
 /// All records and links of the cache at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
-    pub steps: SortedMap<String, Record>,
+    pub steps: BTreeMap<String, Record>,
     pub(super) links: HashMap<String, SavedLink>,
 }
 

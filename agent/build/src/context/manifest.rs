@@ -1,12 +1,13 @@
 //! The list of a context's files, small enough to be sent for every build.
 
-use hoist_toolbox::{Collect, DeserializeFields, Order, SortedMap};
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::ContextError;
 
 /// All entries of a context, each directory before its contents.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub entries: Vec<Entry>,
 }
@@ -96,21 +97,21 @@ impl Manifest {
 
     /// Returns the largest top-level entries with their size in bytes, the largest first.
     pub fn largest(&self, count: usize) -> Vec<(String, u64)> {
-        let mut tops: SortedMap<&str, u64> = SortedMap::new();
+        let mut tops: BTreeMap<&str, u64> = BTreeMap::new();
         for entry in &self.entries {
             if let EntryKind::File { size, .. } = entry.kind {
                 *tops.entry(entry.path.split('/').next().unwrap_or_default()).or_default() += size;
             }
         }
-        let mut tops: Vec<(String, u64)> = tops.into_iter().map(|(name, size)| (name.to_owned(), size)).collect_vec();
-        tops.order_by_key(|(_, size)| std::cmp::Reverse(*size));
+        let mut tops: Vec<(String, u64)> = tops.into_iter().map(|(name, size)| (name.to_owned(), size)).collect();
+        tops.sort_by_key(|(_, size)| std::cmp::Reverse(*size));
         tops.truncate(count);
         tops
     }
 
     /// Refuses paths that lead out of the tree, lead through a link, or occur twice.
     pub(super) fn validate(&self) -> Result<(), ContextError> {
-        let mut known: SortedMap<&str, bool> = SortedMap::new();
+        let mut known: BTreeMap<&str, bool> = BTreeMap::new();
         for entry in &self.entries {
             let wrong = |what: &str| Err(ContextError::Manifest(format!("{:?} {what}", entry.path)));
             let parts_are_names = entry.path.split('/').all(|part| !matches!(part, "" | "." | ".."));
@@ -131,8 +132,8 @@ impl Manifest {
 
     /// Returns the changes needed in a tree that contains `old`.
     pub(super) fn change_from(&self, old: &Manifest) -> Change {
-        let before: SortedMap<&str, &Entry> = old.entries.iter().map(|entry| (entry.path.as_str(), entry)).collect();
-        let mut kept: SortedMap<&str, ()> = SortedMap::new();
+        let before: BTreeMap<&str, &Entry> = old.entries.iter().map(|entry| (entry.path.as_str(), entry)).collect();
+        let mut kept: BTreeMap<&str, ()> = BTreeMap::new();
         let mut change = Change::default();
         for (index, entry) in self.entries.iter().enumerate() {
             let same = before.get(entry.path.as_str()).filter(|old| match (&old.kind, &entry.kind) {
@@ -154,7 +155,7 @@ impl Manifest {
             }
         }
         let gone = |entry: &&Entry| !kept.contains_key(entry.path.as_str());
-        change.remove = old.entries.iter().rev().filter(gone).map(|entry| entry.path.clone()).collect_vec();
+        change.remove = old.entries.iter().rev().filter(gone).map(|entry| entry.path.clone()).collect();
         change
     }
 }

@@ -1,14 +1,15 @@
 //! Stores build contexts between builds, so that the next build of the same directory transfers only the changes.
 
 use std::{
+    collections::BTreeMap,
     io::Read,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, SystemTime},
 };
 
-use hoist_toolbox::{Collect, json};
-use hoist_toolbox::{Replace, SortedMap};
+use hoist_toolbox::Replace;
+use hoist_toolbox::json;
 use sha2::{Digest, Sha256};
 
 use super::{
@@ -33,7 +34,7 @@ pub struct ContextStore {
 #[derive(Debug)]
 struct Inner {
     root: PathBuf,
-    trees: Mutex<SortedMap<u64, Tree>>,
+    trees: Mutex<BTreeMap<u64, Tree>>,
 }
 
 #[derive(Debug)]
@@ -72,7 +73,7 @@ impl ContextStore {
     /// A directory that cannot be created or read.
     pub fn open(root: &Path) -> Result<Self, ContextError> {
         std::fs::create_dir_all(root).map_err(ContextError::io("make", root))?;
-        let mut trees = SortedMap::new();
+        let mut trees = BTreeMap::new();
         for entry in std::fs::read_dir(root).map_err(ContextError::io("list", root))? {
             let path = entry.map_err(ContextError::io("list", root))?.path();
             let id = path.file_name().and_then(|name| name.to_str()).and_then(|name| name.parse::<u64>().ok());
@@ -86,7 +87,7 @@ impl ContextStore {
         Ok(store)
     }
 
-    fn trees(&self) -> MutexGuard<'_, SortedMap<u64, Tree>> {
+    fn trees(&self) -> MutexGuard<'_, BTreeMap<u64, Tree>> {
         self.inner.trees.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -159,7 +160,7 @@ impl ContextStore {
         let mut freed = 0;
         let mut trees = self.trees();
         let gone: Vec<u64> =
-            trees.iter().filter(|(_, tree)| tree.users == 0 && unwanted(tree)).map(|(id, _)| *id).collect_vec();
+            trees.iter().filter(|(_, tree)| tree.users == 0 && unwanted(tree)).map(|(id, _)| *id).collect();
         for id in gone {
             remove(&self.home(id))?;
             freed += trees.remove(&id).map_or(0, |tree| tree.manifest.size());
@@ -180,7 +181,7 @@ impl ContextStore {
             return;
         }
         let idle: Vec<u64> =
-            trees.iter().filter(|(_, tree)| tree.key == key && tree.users == 0).map(|(id, _)| *id).collect_vec();
+            trees.iter().filter(|(_, tree)| tree.key == key && tree.users == 0).map(|(id, _)| *id).collect();
         for id in idle.iter().take(idle.len().saturating_sub(SPARES)) {
             trees.remove(id);
             let _ = remove(&self.home(*id));
@@ -191,7 +192,7 @@ impl ContextStore {
 impl Incoming {
     /// Returns the files whose content the store lacks, as indices into the manifest.
     pub fn missing(&self) -> Vec<u32> {
-        self.change.files.iter().map(|index| *index as u32).collect_vec()
+        self.change.files.iter().map(|index| *index as u32).collect()
     }
 
     /// Receives the files in the format that [`write_files`](super::write_files) writes. Blocks.

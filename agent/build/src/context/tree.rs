@@ -5,12 +5,12 @@
 //! those of the previous manifest.
 
 use std::{
+    collections::BTreeSet,
     io::{Read, Write},
     os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
-use hoist_toolbox::SortedSet;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 
 use super::{ContextError, Entry, EntryKind, Manifest, manifest::Change};
@@ -67,7 +67,7 @@ pub(super) fn write_file(
 
 /// Sets the modes and times that have changed, or that writing has changed; directories from the deepest up.
 pub(super) fn finish(root: &Path, manifest: &Manifest, change: &Change) -> Result<(), ContextError> {
-    let moved: SortedSet<&str> = change
+    let moved: BTreeSet<&str> = change
         .remove
         .iter()
         .map(String::as_str)
@@ -80,7 +80,7 @@ pub(super) fn finish(root: &Path, manifest: &Manifest, change: &Change) -> Resul
         )
         .filter_map(|path| path.rsplit_once('/').map(|(parent, _)| parent))
         .collect();
-    let listed: SortedSet<usize> = change.make.iter().chain(&change.touch).copied().collect();
+    let listed: BTreeSet<usize> = change.make.iter().chain(&change.touch).copied().collect();
     for (index, entry) in manifest.entries.iter().enumerate().rev() {
         let is_link = matches!(entry.kind, EntryKind::Link { .. });
         if is_link || !(listed.contains(&index) || moved.contains(entry.path.as_str())) {

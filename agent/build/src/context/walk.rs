@@ -8,8 +8,6 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use hoist_toolbox::Order;
-
 use super::{ContextError, Entry, EntryKind, Manifest};
 use crate::dockerfile::{IgnoreFile, Matches};
 
@@ -38,7 +36,7 @@ impl Level {
         for entry in std::fs::read_dir(&path).map_err(ContextError::io("list", &path))? {
             left.push(entry.map_err(ContextError::io("list", &path))?.file_name());
         }
-        left.order_by(|a, b| b.cmp(a));
+        left.sort_by(|a, b| b.cmp(a));
         Ok(Self { path, relative, matches, left, skipped })
     }
 

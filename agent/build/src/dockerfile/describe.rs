@@ -1,11 +1,11 @@
 //! Describes a Dockerfile: the parameters of a target, the targets, and the findings of the checks. The output has the
 //! form of BuildKit's frontend (`--call`), as JSON and as text.
 
-use std::{cell::RefCell, fmt::Write};
+use std::{cell::RefCell, collections::BTreeSet, fmt::Write};
 
 use base64::Engine as _;
-use hoist_toolbox::{Collect, DeserializeFields, SortedSet, json};
-use serde::Serialize;
+use hoist_toolbox::json;
+use serde::{Deserialize, Serialize};
 
 use super::{
     Dockerfile, Error, GlobalScope, Instruction, Kind, MountKind, Origin, Plan, Span, StageScope, Word, check::Warning,
@@ -37,7 +37,7 @@ impl std::str::FromStr for Question {
 }
 
 /// A description in both forms.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
     pub json: String,
     pub text: String,
@@ -184,7 +184,7 @@ pub fn describe(
                 location: warning.span.into(),
             };
             let source = Source { file_name: file.name.clone(), language: "Dockerfile", data };
-            let lint = Lint { warnings: warnings.iter().map(finding).collect_vec(), sources: vec![source] };
+            let lint = Lint { warnings: warnings.iter().map(finding).collect(), sources: vec![source] };
             let said = findings(&file.name, text, warnings);
             Ok(Description { json: json(&lint), text: said, found: !warnings.is_empty() })
         }
@@ -209,11 +209,11 @@ fn outline(file: &Dockerfile, global: &GlobalScope, plan: &Plan) -> Result<Outli
     let target = &plan.stages[plan.target];
     found.name = target.name.clone().unwrap_or_default();
     found.description = said_of(&file.instructions[target.from], &found.name);
-    let used = RefCell::new(SortedSet::new());
-    let mut seen = SortedSet::new();
-    let mut secrets = SortedSet::new();
-    let mut agents = SortedSet::new();
-    let mut caches = SortedSet::new();
+    let used = RefCell::new(BTreeSet::new());
+    let mut seen = BTreeSet::new();
+    let mut secrets = BTreeSet::new();
+    let mut agents = BTreeSet::new();
+    let mut caches = BTreeSet::new();
     let mut own = Vec::new();
     for index in &plan.order {
         let stage = &plan.stages[*index];
@@ -318,14 +318,14 @@ fn targets(file: &Dockerfile, plan: &Plan) -> Vec<Target> {
         }
     };
     // A stage without a name can only be built if it is the last one.
-    plan.stages.iter().enumerate().map(one).filter(|target| target.default || !target.name.is_empty()).collect_vec()
+    plan.stages.iter().enumerate().map(one).filter(|target| target.default || !target.name.is_empty()).collect()
 }
 
 /// Formats columns that are as wide as their widest word, three spaces apart.
 fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|word| word.chars().count()).max();
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect_vec();
+    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
     let mut text = String::new();
     for row in rows {
         let mut line = String::new();
@@ -385,7 +385,7 @@ impl Targets {
 }
 
 fn findings(name: &str, text: &str, warnings: &[Warning]) -> String {
-    let lines: Vec<&str> = text.lines().collect_vec();
+    let lines: Vec<&str> = text.lines().collect();
     let mut said = String::new();
     for warning in warnings {
         let (start, end) = (warning.span.start.line, warning.span.end.line);
@@ -403,7 +403,7 @@ fn findings(name: &str, text: &str, warnings: &[Warning]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hoist_toolbox::SortedMap;
+    use std::collections::BTreeMap;
 
     use super::*;
     use crate::dockerfile::{Platform, parse};
@@ -415,7 +415,7 @@ mod tests {
     fn ask(question: Question, target: Option<&str>) -> Description {
         let file = parse("Dockerfile", TEXT.as_bytes()).unwrap();
         let local = Platform::host();
-        let args = SortedMap::from([("WHO".to_owned(), "you".to_owned())]);
+        let args = BTreeMap::from([("WHO".to_owned(), "you".to_owned())]);
         let global = GlobalScope::new(&file, &args, &local, &local).unwrap();
         let plan = Plan::new(&file, &global, [], target).unwrap();
         describe(question, (&file, TEXT), &global, &plan, &[]).unwrap()

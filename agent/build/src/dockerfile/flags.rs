@@ -2,8 +2,6 @@
 
 use std::ops::Range;
 
-use hoist_toolbox::Collect;
-
 use super::{Error, Flag, Span, Word, text::Text, words::near};
 
 /// A flag with quotes and escapes removed; every character keeps its original position.
@@ -145,11 +143,11 @@ impl<'t> Flags<'t> {
                 let missing = || Error::at(flag.span, format!("found --{name} without a value, expected --{name}=…"));
                 flag.value.ok_or_else(missing).map(|value| (value, flag.span))
             })
-            .try_collect_vec()
+            .collect()
     }
 
     pub fn words(&mut self, name: &'static str) -> Result<Vec<Word>, Error> {
-        Ok(self.values(name)?.into_iter().map(|(value, _)| value.word()).collect_vec())
+        Ok(self.values(name)?.into_iter().map(|(value, _)| value.word()).collect())
     }
 
     pub fn word(&mut self, name: &'static str) -> Result<Option<Word>, Error> {
@@ -189,7 +187,7 @@ impl<'t> Flags<'t> {
             }
             [] => "which has no flags".to_owned(),
             known => {
-                format!("expected {}", known.iter().map(|name| format!("--{name}")).collect_vec().join(", "))
+                format!("expected {}", known.iter().map(|name| format!("--{name}")).collect::<Vec<_>>().join(", "))
             }
         };
         Err(Error::at(flag.span, format!("found unknown flag --{} of {}, {expected}", flag.name, self.instruction))

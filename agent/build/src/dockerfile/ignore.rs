@@ -1,6 +1,5 @@
 //! `.dockerignore`: decides which paths of a context are left out, by the rules of Docker's own client.
 
-use hoist_toolbox::Collect;
 use regex::Regex;
 
 use super::{Error, Pos, Span};
@@ -82,7 +81,7 @@ impl IgnoreFile {
     pub fn step(&self, parent: &Matches, path: &str) -> Matches {
         let above = |index: usize| parent.0.get(index).copied().unwrap_or(false);
         let matched = |(index, rule): (usize, &Rule)| above(index) || rule.regex.is_match(path);
-        Matches(self.rules.iter().enumerate().map(matched).collect_vec())
+        Matches(self.rules.iter().enumerate().map(matched).collect())
     }
 
     /// Returns whether a path with these matches is left out.
@@ -93,7 +92,7 @@ impl IgnoreFile {
 
     /// Returns whether a `!` rule may keep something below an ignored directory, which must then be walked.
     pub fn may_keep_below(&self, directory: &str) -> bool {
-        let components: Vec<&str> = directory.split('/').collect_vec();
+        let components: Vec<&str> = directory.split('/').collect();
         self.rules.iter().filter(|rule| rule.keep).any(|rule| rule.may_match_below(&components))
     }
 }
@@ -121,7 +120,7 @@ impl Rule {
             true => Ok(None),
             false => Regex::new(&expression(part)).map(Some).map_err(|_| wrong()),
         };
-        let parts = if keep { cleaned.split('/').map(part).try_collect_vec()? } else { Vec::new() };
+        let parts = if keep { cleaned.split('/').map(part).collect::<Result<_, _>>()? } else { Vec::new() };
         Ok(Some(Self { keep, regex, parts }))
     }
 

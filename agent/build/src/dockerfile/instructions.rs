@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use hoist_toolbox::{Collect, unit::go_duration};
+use hoist_toolbox::unit::go_duration;
 
 use super::{
     Add, ArgDecl, Command, Copy, Error, From, Healthcheck, Heredoc, Instruction, Kind, NetworkMode, Pair, Run,
@@ -106,7 +106,7 @@ impl Context<'_> {
         if self.rest.is_empty() {
             return Err(self.wrong(expected));
         }
-        Ok(self.text.fields(self.rest.clone()).into_iter().map(|field| self.text.word(field)).collect_vec())
+        Ok(self.text.fields(self.rest.clone()).into_iter().map(|field| self.text.word(field)).collect())
     }
 
     fn from(&mut self) -> Result<From, Error> {
@@ -287,7 +287,7 @@ impl Context<'_> {
             None if heredocs.is_empty() => self.words(expected)?,
             None => {
                 let fields = self.text.quoted_fields(self.rest.clone(), self.escape);
-                fields.into_iter().map(|field| self.text.word(field)).collect_vec()
+                fields.into_iter().map(|field| self.text.word(field)).collect()
             }
         };
         let (Some(destination), true) = (words.last().cloned(), words.len() >= 2) else {
@@ -303,7 +303,7 @@ impl Context<'_> {
             let heredoc = heredocs.iter().find(|heredoc| heredoc.span == word.span && !exec_form);
             heredoc.cloned().map_or_else(|| Source::Path(word.clone()), Source::Heredoc)
         });
-        Ok(Transfer { sources: sources.collect_vec(), destination, chown, chmod, link, exclude, exec_form })
+        Ok(Transfer { sources: sources.collect(), destination, chown, chmod, link, exclude, exec_form })
     }
 
     fn volume(&self) -> Result<Vec<Word>, Error> {

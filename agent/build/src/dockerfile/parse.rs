@@ -2,8 +2,6 @@
 
 use std::ops::Range;
 
-use hoist_toolbox::Collect;
-
 use super::{
     Dockerfile, Error, Heredoc, Instruction, Kind, Pos, Span, Word,
     flags::{Flags, extract},
@@ -190,7 +188,7 @@ fn heredocs(reader: &mut Reader<'_>, text: &Text, range: Range<usize>, escape: c
 
 fn heredocs_of(kind: &Kind) -> Vec<&Heredoc> {
     let transfer = match kind {
-        Kind::Run(run) => return run.heredocs.iter().collect_vec(),
+        Kind::Run(run) => return run.heredocs.iter().collect(),
         Kind::Copy(copy) => &copy.transfer,
         Kind::Add(add) => &add.transfer,
         _ => return Vec::new(),
@@ -202,7 +200,7 @@ fn heredocs_of(kind: &Kind) -> Vec<&Heredoc> {
             super::Source::Heredoc(heredoc) => Some(heredoc),
             super::Source::Path(_) => None,
         })
-        .collect_vec()
+        .collect()
 }
 
 /// Creates a word without a position, for callers that expand text from outside a file.

@@ -1,7 +1,5 @@
 //! Patterns of `${name#pattern}` and similar expansions: `*` matches any text, `?` any character.
 
-use hoist_toolbox::Collect;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     Literal(char),
@@ -20,7 +18,7 @@ impl Pattern {
             '?' if !literal => Part::One,
             c => Part::Literal(c),
         };
-        Self(pieces.flat_map(|(text, literal)| text.chars().map(move |c| part(c, literal))).collect_vec())
+        Self(pieces.flat_map(|(text, literal)| text.chars().map(move |c| part(c, literal))).collect())
     }
 
     /// Returns all lengths at which the pattern matches the beginning of the text, ascending.
@@ -43,11 +41,11 @@ impl Pattern {
             }
             reachable = next;
         }
-        reachable.iter().enumerate().filter(|(_, reached)| **reached).map(|(length, _)| length).collect_vec()
+        reachable.iter().enumerate().filter(|(_, reached)| **reached).map(|(length, _)| length).collect()
     }
 
     fn reversed(&self) -> Self {
-        Self(self.0.iter().rev().copied().collect_vec())
+        Self(self.0.iter().rev().copied().collect())
     }
 }
 
@@ -84,14 +82,14 @@ impl Pattern {
 }
 
 pub(super) fn trim_prefix(text: &str, pattern: &Pattern, longest: bool) -> Result<String, Refused> {
-    let chars: Vec<char> = text.chars().collect_vec();
+    let chars: Vec<char> = text.chars().collect();
     pattern.cost(chars.len(), 1)?;
     let length = pick(&pattern.prefixes(&chars), longest).unwrap_or(0);
     Ok(chars.into_iter().skip(length).collect())
 }
 
 pub(super) fn trim_suffix(text: &str, pattern: &Pattern, longest: bool) -> Result<String, Refused> {
-    let reversed: Vec<char> = text.chars().rev().collect_vec();
+    let reversed: Vec<char> = text.chars().rev().collect();
     pattern.cost(reversed.len(), 1)?;
     let length = pick(&pattern.reversed().prefixes(&reversed), longest).unwrap_or(0);
     Ok(text.chars().take(reversed.len() - length).collect())
@@ -105,7 +103,7 @@ pub(super) fn replace(
     all: bool,
     most: usize,
 ) -> Result<String, Refused> {
-    let chars: Vec<char> = text.chars().collect_vec();
+    let chars: Vec<char> = text.chars().collect();
     pattern.cost(chars.len(), if pattern.0.contains(&Part::Any) { chars.len() } else { 1 })?;
     let mut out = String::new();
     let mut at = 0;

@@ -1,8 +1,6 @@
 //! Plans the stages of a Dockerfile: what each `FROM`, `--from` and `from=` refers to, and which stages a target needs.
 
-use std::ops::Range;
-
-use hoist_toolbox::{Collect, SortedSet};
+use std::{collections::BTreeSet, ops::Range};
 
 use super::{Dockerfile, Error, From, GlobalScope, Instruction, Kind, MountKind, Span, Word, words::near};
 
@@ -53,7 +51,7 @@ pub struct Plan {
     pub order: Vec<usize>,
     /// All stages, each after those that it needs itself.
     sorted: Vec<usize>,
-    contexts: SortedSet<String>,
+    contexts: BTreeSet<String>,
 }
 
 impl Plan {
@@ -69,7 +67,7 @@ impl Plan {
         contexts: impl IntoIterator<Item = String>,
         target: Option<&str>,
     ) -> Result<Self, Error> {
-        let contexts = contexts.into_iter().map(|name| familiar(&name)).collect::<SortedSet<_>>();
+        let contexts = contexts.into_iter().map(|name| familiar(&name)).collect::<BTreeSet<_>>();
         let mut plan = Self { stages: Vec::new(), target: 0, order: Vec::new(), sorted: Vec::new(), contexts };
         plan.read(file, global).map_err(|error| error.in_file(&file.name))?;
         plan.target = plan.find_target(file, target)?;
@@ -87,7 +85,7 @@ impl Plan {
                 Kind::From(from) => Some((index, from)),
                 _ => None,
             })
-            .collect_vec();
+            .collect();
         for (number, (index, from)) in starts.iter().enumerate() {
             let lookup = |name: &str| global.lookup(name);
             let image = from.image.expand(global.lexer(), &lookup)?;
@@ -177,7 +175,7 @@ impl Plan {
             })),
             _ => {}
         }
-        words.into_iter().map(|word| Ok((self.origin(word, stage)?, word.span))).try_collect_vec()
+        words.into_iter().map(|word| Ok((self.origin(word, stage)?, word.span))).collect()
     }
 
     fn find_target(&self, file: &Dockerfile, target: Option<&str>) -> Result<usize, Error> {
@@ -187,7 +185,7 @@ impl Plan {
         let named = self.stages.iter().rposition(|stage| stage.name.as_deref() == Some(lower.as_str()));
         let index = target.parse().ok().filter(|index| *index <= last);
         named.or(index).ok_or_else(|| {
-            let names: Vec<&str> = self.names().collect_vec();
+            let names: Vec<&str> = self.names().collect();
             let expected = match names.as_slice() {
                 [] => format!("expected 0 to {last}, as no stage has a name"),
                 names => format!("expected one of {}", names.join(", ")),
@@ -260,7 +258,7 @@ impl Plan {
             let from = self.stages[*stage].needs[followed - 1].1.start;
             format!("{} ({from})", self.label(*stage))
         });
-        let cycle = format!("{} → {}", steps.collect_vec().join(" → "), self.label(need));
+        let cycle = format!("{} → {}", steps.collect::<Vec<_>>().join(" → "), self.label(need));
         Error::at(span, format!("found a cycle of stages: {cycle}, expected none"))
     }
 
@@ -273,7 +271,7 @@ impl Plan {
                 self.stages[*stage].needs.iter().for_each(|(need, _)| needed[*need] = true);
             }
         }
-        self.sorted.iter().copied().filter(|stage| needed[*stage]).collect_vec()
+        self.sorted.iter().copied().filter(|stage| needed[*stage]).collect()
     }
 
     /// Returns a stage's name for users: its name, or `stage-` and its index.
@@ -291,7 +289,7 @@ fn familiar(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hoist_toolbox::SortedMap;
+    use std::collections::BTreeMap;
 
     use super::*;
     use crate::dockerfile::{Platform, parse};
@@ -299,7 +297,7 @@ mod tests {
     fn plan_with(source: &str, contexts: &[&str], target: Option<&str>) -> Result<Plan, String> {
         let file = parse("Dockerfile", source.as_bytes()).unwrap();
         let local = Platform::host();
-        let global = GlobalScope::new(&file, &SortedMap::new(), &local, &local).unwrap();
+        let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
         Plan::new(&file, &global, contexts.iter().map(|name| (*name).to_owned()), target)
             .map_err(|error| error.to_string())
     }

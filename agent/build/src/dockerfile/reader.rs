@@ -1,7 +1,5 @@
 //! Splits the lines of a file into instructions: handles directives, comments, continued lines and heredoc bodies.
 
-use hoist_toolbox::Collect;
-
 use super::{CheckDirective, Directives, Error, Pos, Span, Word, text::Text, words::near};
 
 /// The text of one instruction, without its heredocs.
@@ -25,7 +23,7 @@ impl<'a> Reader<'a> {
     pub fn new(source: &'a str) -> Result<Self, Error> {
         let source = source.strip_prefix('\u{feff}').unwrap_or(source);
         let mut reader = Self {
-            lines: source.split_inclusive('\n').collect_vec(),
+            lines: source.split_inclusive('\n').collect(),
             at: 0,
             directives: Directives { syntax: None, escape: '\\', check: None },
         };

@@ -1,8 +1,7 @@
 //! The scopes of variables, as in the reference's sections `ARG`, `ENV` and "Predefined ARGs".
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use hoist_toolbox::{Collect, SortedMap};
 use indexmap::IndexMap;
 
 use super::{ArgDecl, Dockerfile, Error, ExpandError, Kind, Lexer, Pair, Platform, Word};
@@ -78,8 +77,8 @@ impl Word {
 /// The variables that `FROM` sees: the platform arguments and the `ARG`s before the first `FROM`.
 #[derive(Clone, Debug)]
 pub struct GlobalScope {
-    build_args: SortedMap<String, String>,
-    values: SortedMap<String, String>,
+    build_args: BTreeMap<String, String>,
+    values: BTreeMap<String, String>,
     /// Declared by the file, with or without a value.
     declared: Vec<String>,
     /// The size of all names and values in bytes.
@@ -94,7 +93,7 @@ impl GlobalScope {
     /// If a default cannot be expanded, or the file is for another frontend.
     pub fn new(
         file: &Dockerfile,
-        build_args: &SortedMap<String, String>,
+        build_args: &BTreeMap<String, String>,
         target: &Platform,
         build: &Platform,
     ) -> Result<Self, Error> {
@@ -103,7 +102,7 @@ impl GlobalScope {
             Some(_) => error,
             None => error.in_file(&file.name),
         })?;
-        let mut values = SortedMap::new();
+        let mut values = BTreeMap::new();
         for (prefix, platform) in [("TARGET", target), ("BUILD", build)] {
             values.insert(format!("{prefix}PLATFORM"), platform.to_string());
             values.insert(format!("{prefix}OS"), platform.os.clone());
@@ -185,14 +184,14 @@ impl GlobalScope {
                 _ => None,
             })
             .flatten()
-            .collect_vec();
+            .collect();
         let known = |name: &str| {
             declared.contains(&name)
                 || PROXY_ARGS.contains(&name)
                 || PLATFORM_ARGS.contains(&name)
                 || BUILDER_ARGS.contains(&name)
         };
-        self.build_args.keys().filter(|name| !known(name)).cloned().collect_vec()
+        self.build_args.keys().filter(|name| !known(name)).cloned().collect()
     }
 }
 
@@ -293,7 +292,7 @@ impl StageScope {
 
     /// Returns the image's environment as `NAME=value`: the variables of `ENV` and of the base image.
     pub fn env(&self) -> Vec<String> {
-        self.env.iter().map(|(name, value)| format!("{name}={value}")).collect_vec()
+        self.env.iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
 
     /// Returns the environment of `RUN`: the image's, in which arguments that were declared later replace variables.
@@ -303,7 +302,7 @@ impl StageScope {
         }
         let of_image = self.env.iter().map(|(name, value)| (name.as_str(), self.arg(name).unwrap_or(value)));
         let others = self.args().filter(|(name, _)| !self.env.contains_key(*name));
-        let seen: Vec<String> = of_image.chain(others).map(|(name, value)| format!("{name}={value}")).collect_vec();
+        let seen: Vec<String> = of_image.chain(others).map(|(name, value)| format!("{name}={value}")).collect();
         Arc::clone(self.seen.insert(Arc::new(seen)))
     }
 
@@ -334,7 +333,7 @@ pub fn expand_pairs(
     lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Vec<(String, String)>, Error> {
     let expand = |pair: &Pair| Ok((pair.name.expand(lexer, lookup)?, pair.value.expand(lexer, lookup)?));
-    pairs.iter().map(expand).try_collect_vec()
+    pairs.iter().map(expand).collect()
 }
 
 #[cfg(test)]
@@ -405,7 +404,7 @@ mod tests {
         let growing = |line: &str| {
             let file = parse("Dockerfile", format!("FROM a\n{}", line.repeat(40)).as_bytes()).unwrap();
             let local = Platform::host();
-            let global = GlobalScope::new(&file, &SortedMap::new(), &local, &local).unwrap();
+            let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
             let mut stage = StageScope::on_image(&["A=0123456789".to_owned()]);
             let set = |instruction: &super::super::Instruction| match &instruction.kind {
                 Kind::Arg(args) => args.iter().try_for_each(|arg| stage.declare(arg, &global)),
@@ -422,7 +421,7 @@ mod tests {
     fn a_mistake_in_a_default_has_its_place() {
         let file = parse("Dockerfile", b"ARG A=${B:?no-B}\nFROM a").unwrap();
         let local = Platform::host();
-        let error = GlobalScope::new(&file, &SortedMap::new(), &local, &local).unwrap_err();
+        let error = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap_err();
         assert_eq!(error.to_string(), "Dockerfile:1:7: B: no-B");
     }
 }

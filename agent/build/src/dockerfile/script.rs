@@ -1,7 +1,5 @@
 //! Determines the command of a `RUN`, including its heredocs.
 
-use hoist_toolbox::Collect;
-
 use super::{Command, Run};
 
 /// The command of a `RUN`, in the form in which it is started.
@@ -20,7 +18,7 @@ impl Run {
     /// `#!`); others are passed to the shell as written.
     pub fn script(&self) -> Script {
         let line = match &self.command {
-            Command::Exec(words) => return Script::Exec(words.iter().map(|word| word.text.clone()).collect_vec()),
+            Command::Exec(words) => return Script::Exec(words.iter().map(|word| word.text.clone()).collect()),
             Command::Shell(line) => line,
         };
         if let [heredoc] = self.heredocs.as_slice()

@@ -2,18 +2,17 @@
 
 use std::fmt;
 
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A position: line and column, both counted from 1, columns in characters.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializeFields)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Pos {
     pub line: u32,
     pub column: u32,
 }
 
 /// A range, from its first character to just after its last one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializeFields)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Span {
     pub start: Pos,
     pub end: Pos,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 
 use super::{Error, Word, text::Text};
 
@@ -21,11 +21,11 @@ pub(crate) fn near<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) ->
 /// Returns the number of insertions, removals, replacements and swaps of neighbours that turn one word into the other.
 fn distance(a: &str, b: &str) -> usize {
     const LONGEST: usize = 100;
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect_vec(), b.chars().collect_vec());
+    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     if a.len() > LONGEST || b.len() > LONGEST {
         return if a == b { 0 } else { LONGEST };
     }
-    let mut rows = vec![(0..=b.len()).collect_vec()];
+    let mut rows = vec![(0..=b.len()).collect::<Vec<usize>>()];
     for i in 1..=a.len() {
         let mut row = vec![i; b.len() + 1];
         for j in 1..=b.len() {

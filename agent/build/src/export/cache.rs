@@ -1,9 +1,11 @@
 //! Writes a cache: selects the steps, then writes their layers, and then the document.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use crate::cache::Link;
 use crate::portable::{Document, Layer, LayerNotes, MEDIA_TYPE, Step, Steps, Target};
@@ -25,10 +27,10 @@ enum Source {
 /// The steps to write, with their layers in the order of the manifest.
 #[derive(Default)]
 struct Plan {
-    steps: SortedMap<String, Step>,
-    aliases: SortedMap<String, String>,
+    steps: BTreeMap<String, Step>,
+    aliases: BTreeMap<String, String>,
     layers: Vec<Source>,
-    numbers: SortedMap<Source, usize>,
+    numbers: BTreeMap<Source, usize>,
 }
 
 impl Plan {
@@ -42,7 +44,7 @@ impl Plan {
     /// Adds the steps of a tree that are not in the plan yet, oldest first.
     fn tree<W: Worker>(&mut self, solve: &Solve<W>, top: Option<&Link>) -> Result<(), BuildError> {
         let links = top.into_iter().flat_map(Link::down);
-        let mut new: Vec<&Link> = links.take_while(|link| !self.steps.contains_key(&link.key)).collect_vec();
+        let mut new: Vec<&Link> = links.take_while(|link| !self.steps.contains_key(&link.key)).collect();
         while let Some(link) = new.pop() {
             let known = solve.shared.cache.record(&link.key)?.unwrap_or_default();
             let step = Step {
@@ -83,7 +85,7 @@ pub(super) fn inline<W: Worker>(solve: &Solve<W>, tree: &Tree, base: usize) -> R
         step.took = 0;
         step
     };
-    let steps: SortedMap<String, Step> = plan.steps.into_iter().map(|(key, step)| (key, shift(step))).collect();
+    let steps: BTreeMap<String, Step> = plan.steps.into_iter().map(|(key, step)| (key, shift(step))).collect();
     let mut aliases = solve.aliases();
     aliases.retain(|_, key| steps.contains_key(key));
     Ok(Steps { steps, aliases, ..Steps::new() })
@@ -137,20 +139,20 @@ pub(super) async fn write<W: Worker>(
                     size: blob.size,
                 },
             })
-            .collect_vec(),
+            .collect(),
         hoist: Some(Steps { steps: plan.steps, aliases: plan.aliases, ..Steps::new() }),
     };
     let config = serde_json::to_vec(&document)
         .map_err(|error| BuildError::Engine(format!("the cache's document cannot be written: {error}")))?;
-    let layers = layers.into_iter().map(|(blob, _)| blob).collect_vec();
+    let layers = layers.into_iter().map(|(blob, _)| blob).collect();
     let document = CacheDocument { kind: MEDIA_TYPE.into(), config, layers };
     first.shared.worker.put_cache(target.place.clone(), document).await.map(drop)
 }
 
 /// Returns the next layer below each layer, as far as the steps show it.
-fn parents(steps: &SortedMap<String, Step>) -> SortedMap<usize, usize> {
-    let mut found = SortedMap::new();
-    let mut seen = SortedSet::new();
+fn parents(steps: &BTreeMap<String, Step>) -> BTreeMap<usize, usize> {
+    let mut found = BTreeMap::new();
+    let mut seen = BTreeSet::new();
     for step in steps.values() {
         let Some(number) = step.layer.filter(|number| seen.insert(*number)) else { continue };
         let mut below = step.below.as_ref();

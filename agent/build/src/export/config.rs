@@ -1,9 +1,9 @@
 //! Creates the configuration of the image that a tree becomes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use hoist_oci::{History, ImageConfig};
-use hoist_toolbox::{Collect, SortedMap, json};
+use hoist_toolbox::json;
 
 use super::{Export, cache};
 use crate::solve::{Solve, Tree};
@@ -20,7 +20,7 @@ impl<W: Worker> Export<'_, W> {
     ) -> Result<Vec<u8>, BuildError> {
         let target = &solve.graph.target;
         let mut config: ImageConfig = target.config.clone();
-        config.rootfs.diff_ids = tree.base.iter().flat_map(|base| base.diff_ids.iter().cloned()).collect_vec();
+        config.rootfs.diff_ids = tree.base.iter().flat_map(|base| base.diff_ids.iter().cloned()).collect();
         let below = config.rootfs.diff_ids.len();
         config.rootfs.diff_ids.extend(layers.iter().map(|(_, digest)| digest.diff_id.clone()));
         config.config.labels.extend(solve.request.labels.clone());
@@ -36,7 +36,7 @@ impl<W: Worker> Export<'_, W> {
             config.history.push(History { created: created.clone(), empty_layer, ..line.clone() });
         }
         config.created = created;
-        let known: SortedMap<&str, ()> =
+        let known: BTreeMap<&str, ()> =
             ["id", "parent", "container", "container_config", "docker_version", portable::INLINE]
                 .map(|key| (key, ()))
                 .into();

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use futures_util::future::{join_all, try_join_all};
 use hoist_oci::Platform;
-use hoist_toolbox::Collect;
 
 use crate::portable::{Target, Targets};
 use crate::solve::{Solve, Tree, blocking};
@@ -42,7 +41,7 @@ pub(crate) async fn run<W: Worker>(
         [Output::Local(_) | Output::Tar(_)] => "exporting files",
         _ => "exporting",
     };
-    let platforms = parts.iter().map(|part| part.platform.clone()).collect_vec();
+    let platforms = parts.iter().map(|part| part.platform.clone()).collect();
     let export = Export { first: &first, built, platforms, inline: targets.inline, begun, step: next() };
     let result = export.step(name, export.step, export.all(&outputs)).await?;
     for target in &targets.others {
@@ -225,7 +224,7 @@ impl<W: Worker> Export<'_, W> {
     /// Returns the names that an output gives the image.
     fn names(&self, how: &ImageOutput) -> Vec<String> {
         let tags = &self.first.request.tags;
-        tags.iter().chain(how.names.iter().filter(|name| !tags.contains(name))).cloned().collect_vec()
+        tags.iter().chain(how.names.iter().filter(|name| !tags.contains(name))).cloned().collect()
     }
 
     async fn push(&self, name: &str, how: (LayerForm, Push)) -> Result<String, BuildError> {

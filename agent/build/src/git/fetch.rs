@@ -7,7 +7,6 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use hoist_toolbox::Collect;
 use tokio::process::Command;
 
 use super::GitSource;
@@ -83,7 +82,7 @@ impl GitSource {
                 name.strip_prefix("refs/heads/").or_else(|| name.strip_prefix("refs/tags/")).map(str::to_owned)
             };
             let there: Vec<String> =
-                lines().filter_map(|(_, name)| short(name)).filter(|n| !n.ends_with("^{}")).collect_vec();
+                lines().filter_map(|(_, name)| short(name)).filter(|n| !n.ends_with("^{}")).collect();
             let hint = match crate::dockerfile::near(wanted, there.iter().map(String::as_str)) {
                 Some(near) => format!("; did you mean {near}?"),
                 None if wanted.len() >= 4 && wanted.bytes().all(|b| b.is_ascii_hexdigit()) => {
@@ -110,7 +109,7 @@ impl GitSource {
     ) -> Result<Checkout, BuildError> {
         self.check()?;
         let git = |args: Vec<String>| async move { self.git(access, Some(into), args).await };
-        let words = |args: &[&str]| args.iter().map(|word| (*word).to_owned()).collect_vec();
+        let words = |args: &[&str]| args.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
         git(words(&["init", "--quiet", "."])).await?;
         git(words(&["remote", "add", "origin", "--", &self.url])).await?;
         let wanted = self.wanted();
@@ -200,7 +199,7 @@ impl GitSource {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
         let words = String::from_utf8_lossy(&output.stderr);
-        let words = words.trim().lines().collect_vec().join("; ");
+        let words = words.trim().lines().collect::<Vec<_>>().join("; ");
         let ssh = self.url.starts_with("git@") || self.url.starts_with("ssh://");
         let hint = if ssh && access.agent.is_none() { " (no agent was given: build with --ssh default)" } else { "" };
         Err(BuildError::Request(format!("cannot fetch {}: {words}{hint}", self.url)))

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use hoist_oci::{ImageConfig, Platform};
-use hoist_toolbox::Collect;
 
 use super::lower::Lower;
 use super::stage::{Lowering, SHELL, config_dir, join};
@@ -30,7 +29,7 @@ impl Lowering {
             if config.shell.is_empty() { SHELL.map(str::to_owned).to_vec() } else { config.shell.clone() };
         let mut script = None;
         let args = match run.script() {
-            Script::Shell(text) => shell.into_iter().chain([text]).collect_vec(),
+            Script::Shell(text) => shell.into_iter().chain([text]).collect(),
             Script::Exec(words) => words,
             Script::File { name, content } => {
                 let path = format!("/dev/pipes/{}", name.replace('/', "_"));
@@ -43,7 +42,7 @@ impl Lowering {
         if Arc::strong_count(&env) == 2 {
             lower.copied(instruction, env.iter().map(|entry| entry.len() + ENTRY).sum())?;
         }
-        let declared: Vec<String> = self.scope.args().map(|(name, value)| format!("{name}={value}")).collect_vec();
+        let declared: Vec<String> = self.scope.args().map(|(name, value)| format!("{name}={value}")).collect();
         let has = |env: &[String], name: &str| {
             env.iter().any(|entry| entry.strip_prefix(name).is_some_and(|rest| rest.starts_with('=')))
         };
@@ -52,7 +51,7 @@ impl Lowering {
             .proxies()
             .filter(|(name, _)| !has(&env, name))
             .map(|(name, value)| format!("{name}={value}"))
-            .collect_vec();
+            .collect();
         let insecure = matches!(run.security, Some((SecurityMode::Insecure, _)));
         let network = match run.network {
             Some((mode, _)) => {

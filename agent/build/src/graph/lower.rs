@@ -1,12 +1,11 @@
 //! Converts stages to steps: the target and the stages that it needs, each after those that it needs itself.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hoist_oci::{ImageConfig, Platform};
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::stage::{Lowering, scratch};
 use super::{Graph, Node, NodeId, Op, Origin, Stage};
@@ -32,7 +31,7 @@ pub(crate) struct Lower<'a> {
     pub nodes: Vec<Node>,
     pub warnings: Vec<(String, Span)>,
     /// The stages that are complete.
-    pub(super) done: SortedMap<usize, Done>,
+    pub(super) done: BTreeMap<usize, Done>,
     /// For each stage, how many of the remaining ones are based on it.
     begins: Vec<usize>,
     /// Stages that wait for one that a trigger of their base image names.
@@ -82,7 +81,7 @@ pub(crate) async fn lower(
         platform,
         nodes: Vec::new(),
         warnings: Vec::new(),
-        done: SortedMap::new(),
+        done: BTreeMap::new(),
         begins: vec![0; plan.stages.len()],
         open: Vec::new(),
         expanded: AtomicUsize::new(0),
@@ -175,7 +174,7 @@ impl Lower<'_> {
                 }
                 if self.open.contains(&index) {
                     let names: Vec<String> =
-                        self.open.iter().chain([&index]).map(|stage| self.plan.label(*stage)).collect_vec();
+                        self.open.iter().chain([&index]).map(|stage| self.plan.label(*stage)).collect();
                     return Err(self.wrong(user, format!("found a cycle of stages: {}", names.join(" → "))));
                 }
                 if self.open.len() == DEEPEST {

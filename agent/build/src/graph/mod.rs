@@ -9,7 +9,6 @@ mod stage;
 use std::sync::Arc;
 
 use hoist_oci::{History, ImageConfig};
-use hoist_toolbox::Collect;
 use serde::Serialize;
 
 use crate::dockerfile::{Sharing, Span};
@@ -190,7 +189,7 @@ impl Node {
             Origin::Tree(node) => *node,
             Origin::Context(_) => None,
         };
-        let mut inputs: Vec<NodeId> = self.parent.into_iter().collect_vec();
+        let mut inputs: Vec<NodeId> = self.parent.into_iter().collect();
         match &self.op {
             Op::Copy(copy) => inputs.extend(tree(&copy.from)),
             Op::Run(run) => inputs.extend(run.mounts.iter().filter_map(|mount| match &mount.kind {

@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use hoist_toolbox::Collect;
-
 use super::{Graph, MountKind, Node, Op, Origin};
 
 impl fmt::Display for Graph {
@@ -52,7 +50,7 @@ impl fmt::Display for Step<'_> {
             Op::Copy(copy) => {
                 let inline = copy.inline.iter().map(|inline| format!("<<{}", inline.name));
                 let remote = copy.remote.iter().map(|remote| remote.url.clone());
-                let all: Vec<String> = copy.sources.iter().cloned().chain(inline).chain(remote).collect_vec();
+                let all: Vec<String> = copy.sources.iter().cloned().chain(inline).chain(remote).collect();
                 write!(f, "copy {} of {} to {}", all.join(" "), origin(&copy.from), copy.destination)
             }
         }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use hoist_oci::{ContainerConfig, History, ImageConfig, Platform};
 use hoist_proto::spec::Healthcheck;
-use hoist_toolbox::{Collect, Order};
 
 use super::lower::Lower;
 use super::{Copy, Inline, Node, NodeId, Op, Origin, Remote, Stage, Workdir};
@@ -104,13 +103,13 @@ impl Lowering {
             }
             Kind::Env(pairs) => {
                 let set = self.scope.set_env(pairs, lower.global).map_err(|error| lower.in_file(error))?;
-                let words: Vec<String> = set.iter().map(|(name, value)| format!("{name}={value}")).collect_vec();
+                let words: Vec<String> = set.iter().map(|(name, value)| format!("{name}={value}")).collect();
                 said = format!("ENV {}", words.join(" "));
             }
             Kind::Label(pairs) => {
                 let set = expand_pairs(pairs, lexer, &|name| self.scope.lookup(name));
                 let set = set.map_err(|error| lower.in_file(error))?;
-                let words: Vec<String> = set.iter().map(|(name, value)| format!("{name}={value}")).collect_vec();
+                let words: Vec<String> = set.iter().map(|(name, value)| format!("{name}={value}")).collect();
                 config.labels.extend(set);
                 said = format!("LABEL {}", words.join(" "));
             }
@@ -152,7 +151,7 @@ impl Lowering {
                 }
                 said = format!("ENTRYPOINT {}", as_json(config.entrypoint.as_deref().unwrap_or_default()));
             }
-            Kind::Shell(words) => config.shell = words.iter().map(|word| word.text.clone()).collect_vec(),
+            Kind::Shell(words) => config.shell = words.iter().map(|word| word.text.clone()).collect(),
             Kind::Healthcheck(check) => config.healthcheck = Some(healthcheck(check)),
             Kind::Expose(words) => {
                 for word in words {
@@ -170,7 +169,7 @@ impl Lowering {
                     }
                 }
                 // Docker's programs write sets in this order, so that equal images have equal digests.
-                config.exposed_ports.order();
+                config.exposed_ports.sort();
                 config.exposed_ports.dedup();
             }
             Kind::Volume(words) => {
@@ -181,7 +180,7 @@ impl Lowering {
                     }
                     self.stage.config.config.volumes.push(path);
                 }
-                self.stage.config.config.volumes.order();
+                self.stage.config.config.volumes.sort();
                 self.stage.config.config.volumes.dedup();
             }
             Kind::User(word) => self.stage.config.config.user = self.expand(lower, instruction, word)?,
@@ -329,7 +328,8 @@ impl Lowering {
             ));
         }
         let expand = |word: &Option<Word>| word.as_ref().map(|word| self.expand(lower, instruction, word)).transpose();
-        let exclude = transfer.exclude.iter().map(|word| self.expand(lower, instruction, word)).try_collect_vec()?;
+        let exclude =
+            transfer.exclude.iter().map(|word| self.expand(lower, instruction, word)).collect::<Result<_, _>>()?;
         let chmod = expand(&transfer.chmod)?;
         if let Some(text) = &chmod
             && crate::tree::ModeChange::parse(text).is_none()
@@ -386,11 +386,11 @@ pub(super) fn join(base: &str, path: &str) -> String {
 /// Returns the exec form unchanged, and the shell form preceded by the shell.
 fn full(command: &Command, shell: &[String]) -> Vec<String> {
     match command {
-        Command::Exec(words) => words.iter().map(|word| word.text.clone()).collect_vec(),
+        Command::Exec(words) => words.iter().map(|word| word.text.clone()).collect(),
         Command::Shell(text) if shell.is_empty() => {
-            SHELL.iter().map(|w| (*w).to_owned()).chain([text.text.clone()]).collect_vec()
+            SHELL.iter().map(|w| (*w).to_owned()).chain([text.text.clone()]).collect()
         }
-        Command::Shell(text) => shell.iter().cloned().chain([text.text.clone()]).collect_vec(),
+        Command::Shell(text) => shell.iter().cloned().chain([text.text.clone()]).collect(),
     }
 }
 
@@ -411,7 +411,7 @@ fn healthcheck(check: &dockerfile::Healthcheck) -> Healthcheck {
         } => {
             let test = match command {
                 Command::Exec(words) => {
-                    std::iter::once("CMD".to_owned()).chain(words.iter().map(|word| word.text.clone())).collect_vec()
+                    std::iter::once("CMD".to_owned()).chain(words.iter().map(|word| word.text.clone())).collect()
                 }
                 Command::Shell(text) => vec!["CMD-SHELL".into(), text.text.clone()],
             };
@@ -448,5 +448,5 @@ fn expose(text: &str) -> Option<Vec<String>> {
         None => (number(ports)?, number(ports)?),
     };
     let good = first <= last && matches!(protocol.as_str(), "tcp" | "udp" | "sctp");
-    good.then(|| (first..=last).map(|port| format!("{port}/{protocol}")).collect_vec())
+    good.then(|| (first..=last).map(|port| format!("{port}/{protocol}")).collect())
 }

@@ -1,8 +1,10 @@
 //! The format of exported caches. The outer part is BuildKit's cache configuration, so that tools that list such caches
 //! show the layers; the steps themselves are in Hoist's own part.
 
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use hoist_toolbox::json;
+use serde::{Deserialize, Serialize};
 
 use crate::{CacheDocument, LayerBlob};
 
@@ -14,7 +16,7 @@ pub(crate) const INLINE: &str = "hoist.cache.v1";
 const VERSION: u32 = 1;
 
 /// An exported cache.
-#[derive(Debug, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Document {
     pub layers: Vec<Layer>,
@@ -23,7 +25,7 @@ pub(crate) struct Document {
 }
 
 /// A layer; the order is the same as in the manifest.
-#[derive(Debug, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Layer {
     pub blob: String,
@@ -32,7 +34,7 @@ pub(crate) struct Layer {
     pub annotations: LayerNotes,
 }
 
-#[derive(Debug, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct LayerNotes {
     pub media_type: String,
@@ -42,17 +44,17 @@ pub(crate) struct LayerNotes {
 }
 
 /// Steps by key.
-#[derive(Debug, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Steps {
     pub version: u32,
-    pub steps: SortedMap<String, Step>,
+    pub steps: BTreeMap<String, Step>,
     /// Maps definition keys to content keys.
-    pub aliases: SortedMap<String, String>,
+    pub aliases: BTreeMap<String, String>,
 }
 
 /// A step.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Step {
     /// The key of the step that it is based on.
@@ -112,16 +114,16 @@ pub(crate) fn read(found: CacheDocument) -> Result<Read, String> {
             return Err("its configuration and its manifest have different numbers of layers".into());
         }
         let diff_ids = document.layers.into_iter().map(|layer| layer.annotations.diff_id);
-        return checked(steps, found.layers.into_iter().zip(diff_ids).collect_vec());
+        return checked(steps, found.layers.into_iter().zip(diff_ids).collect());
     }
-    #[derive(Default, DeserializeFields)]
+    #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Image {
         #[serde(rename = "hoist.cache.v1")]
         cache: Option<Steps>,
         rootfs: RootFs,
     }
-    #[derive(Default, DeserializeFields)]
+    #[derive(Default, Deserialize)]
     #[serde(default)]
     struct RootFs {
         diff_ids: Vec<String>,
@@ -131,7 +133,7 @@ pub(crate) fn read(found: CacheDocument) -> Result<Read, String> {
     if image.rootfs.diff_ids.len() != found.layers.len() {
         return Err("its configuration and its manifest have different numbers of layers".into());
     }
-    checked(steps, found.layers.into_iter().zip(image.rootfs.diff_ids).collect_vec())
+    checked(steps, found.layers.into_iter().zip(image.rootfs.diff_ids).collect())
 }
 
 fn checked(steps: Steps, layers: Vec<(LayerBlob, String)>) -> Result<Read, String> {

@@ -2,7 +2,6 @@
 
 use futures_util::future::join_all;
 use hoist_oci::Platform;
-use hoist_toolbox::Collect;
 
 use super::document::{self, Read, Steps};
 use crate::{BuildEvent, CachePlace, Events, LayerBlob, StepId, StepInfo, Worker};
@@ -48,7 +47,7 @@ impl Imports {
                 }
             }
         });
-        Self { found: join_all(reading).await.into_iter().flatten().collect_vec(), ..Self::default() }
+        Self { found: join_all(reading).await.into_iter().flatten().collect(), ..Self::default() }
     }
 
     /// Returns the content key for a definition key.

@@ -1,8 +1,6 @@
 //! Parses `--cache-from` and `--cache-to` before the build does any work.
 
-use std::path::PathBuf;
-
-use hoist_toolbox::SortedMap;
+use std::{collections::BTreeMap, path::PathBuf};
 
 use crate::{BuildError, BuildRequest, CacheLocation, CachePlace, Compression};
 
@@ -37,13 +35,13 @@ const FOREIGN: [&str; 3] = ["gha", "s3", "azblob"];
 struct Options<'l> {
     flag: &'static str,
     kind: &'l str,
-    left: SortedMap<&'l str, &'l str>,
+    left: BTreeMap<&'l str, &'l str>,
 }
 
 impl<'l> Options<'l> {
     fn new(flag: &'static str, location: &'l CacheLocation) -> Self {
         let left =
-            location.options.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect::<SortedMap<_, _>>();
+            location.options.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect::<BTreeMap<_, _>>();
         Self { flag, kind: &location.kind, left }
     }
 
@@ -184,7 +182,7 @@ mod tests {
     use super::*;
 
     fn location(text: &str) -> CacheLocation {
-        let mut options: SortedMap<String, String> =
+        let mut options: BTreeMap<String, String> =
             text.split(',').filter_map(|part| part.split_once('=')).map(|(k, v)| (k.into(), v.into())).collect();
         CacheLocation { kind: options.remove("type").unwrap(), options }
     }

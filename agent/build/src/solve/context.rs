@@ -1,8 +1,6 @@
 //! The contexts of one build.
 
-use std::path::PathBuf;
-
-use hoist_toolbox::SortedMap;
+use std::{collections::BTreeMap, path::PathBuf};
 
 use crate::dockerfile::IgnoreFile;
 use crate::tree::Root;
@@ -31,12 +29,12 @@ impl Source {
 
 pub(super) struct Contexts {
     main: Option<Source>,
-    named: SortedMap<String, Source>,
+    named: BTreeMap<String, Source>,
 }
 
 impl Contexts {
     pub(super) fn new(request: &BuildRequest) -> Result<Self, BuildError> {
-        let mut named = SortedMap::new();
+        let mut named = BTreeMap::new();
         for (name, context) in &request.contexts {
             if let NamedContext::Directory(context) = context {
                 named.insert(name.clone(), Source::new(context)?);

@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hoist_toolbox::{Collect, hex};
+use hoist_toolbox::hex;
 use rustix::fs::FileType;
 use sha2::{Digest, Sha256};
 
@@ -182,7 +182,7 @@ impl<W: Worker> Solve<W> {
                 }
                 // If there are several files, each may be an archive.
                 let parts = if step.unpack && found > 1 {
-                    selection.split().into_iter().map(Arc::new).collect_vec()
+                    selection.split().into_iter().map(Arc::new).collect()
                 } else {
                     vec![Arc::clone(selection)]
                 };

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use hoist_toolbox::Collect;
 
 use super::{Solve, Tree, blocking};
 use crate::cache::{Link, Record, now};
@@ -77,7 +76,7 @@ impl<W: Worker> Solve<W> {
 fn record(step: &Step, own: Option<String>, parent: Option<String>) -> Record {
     Record {
         own,
-        parents: parent.into_iter().collect_vec(),
+        parents: parent.into_iter().collect(),
         kind: if step.kind.is_empty() { "regular".into() } else { step.kind.clone() },
         description: step.description.clone(),
         size: step.size,

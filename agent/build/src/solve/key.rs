@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hoist_toolbox::{Collect, hex};
+use hoist_toolbox::hex;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -95,7 +95,7 @@ impl<W: Worker> Solve<W> {
             });
         }
         let request = &self.request;
-        let limits = request.ulimits.iter().map(|limit| (&limit.name, limit.soft, limit.hard)).collect_vec();
+        let limits: Vec<_> = request.ulimits.iter().map(|limit| (&limit.name, limit.soft, limit.hard)).collect();
         let mut what = json!({
             "run": run.args, "on": parent, "env": run.env, "cwd": run.cwd, "user": run.user, "mounts": mounts,
             "network": format!("{:?}", run.network), "insecure": run.insecure, "script": run.script,

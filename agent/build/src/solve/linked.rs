@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use hoist_toolbox::{Collect, Order};
 use serde_json::json;
 
 use super::key::{copied, digest};
@@ -28,8 +27,8 @@ impl<W: Worker> Solve<W> {
         }
         let below = self.below(id, inputs);
         let looks = self.looks(self.dirs(&below), &copy.destination).await?;
-        let mut looks = looks.into_iter().collect_vec();
-        looks.order();
+        let mut looks: Vec<_> = looks.into_iter().collect();
+        looks.sort();
         let chosen = self.chosen(id, copy).await?;
         Ok(Some(digest(&json!(["linked", copied(copy, self.request.source_date_epoch), looks, chosen.digest]))))
     }

@@ -18,12 +18,11 @@ mod repositories;
 mod run;
 mod shared;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use hoist_toolbox::{Collect, SortedMap, task::Tracked};
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -59,7 +58,7 @@ impl Tree {
 
     /// Returns the names of its own layers, oldest first.
     pub(crate) fn layers(&self) -> Vec<String> {
-        let mut layers: Vec<String> = self.links().filter_map(|link| link.own.clone()).collect_vec();
+        let mut layers: Vec<String> = self.links().filter_map(|link| link.own.clone()).collect();
         layers.reverse();
         layers
     }
@@ -89,7 +88,7 @@ pub(crate) struct Solve<W: Worker> {
     trees: Vec<OnceCell<Arc<Tree>>>,
     selected: Vec<OnceCell<Arc<copy::Chosen>>>,
     /// The keys by content, indexed by the keys by definition, as far as this build has needed them.
-    aliases: Mutex<SortedMap<String, String>>,
+    aliases: Mutex<BTreeMap<String, String>>,
     told: Mutex<HashMap<NodeId, ()>>,
     failure: Mutex<Option<BuildError>>,
     pub tasks: TaskTracker,
@@ -121,10 +120,10 @@ impl<W: Worker> Solve<W> {
             lease: shared.cache.lease(),
             contexts: Contexts::new(&request)?,
             file: request.dockerfile_name.clone(),
-            keys: std::iter::repeat_with(OnceCell::new).take(count).collect_vec(),
+            keys: std::iter::repeat_with(OnceCell::new).take(count).collect(),
             keyed: OnceCell::new(),
-            trees: std::iter::repeat_with(OnceCell::new).take(count).collect_vec(),
-            selected: std::iter::repeat_with(OnceCell::new).take(count).collect_vec(),
+            trees: std::iter::repeat_with(OnceCell::new).take(count).collect(),
+            selected: std::iter::repeat_with(OnceCell::new).take(count).collect(),
             aliases: Mutex::default(),
             told: Mutex::default(),
             failure: Mutex::default(),
@@ -193,7 +192,7 @@ impl<W: Worker> Solve<W> {
         }
         let this = Arc::clone(self);
         // A separate task, which runs to its end even if the caller no longer waits for it.
-        let work = self.tasks.start(async move {
+        let work = self.tasks.spawn(async move {
             let begun = Instant::now();
             let done = Arc::clone(&this).work(id, key.clone(), inputs).await;
             if fresh && done.is_ok() {
@@ -270,7 +269,7 @@ impl<W: Worker> Solve<W> {
     }
 
     /// Returns the keys by content, indexed by the keys by definition.
-    pub(crate) fn aliases(&self) -> SortedMap<String, String> {
+    pub(crate) fn aliases(&self) -> BTreeMap<String, String> {
         self.aliases.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -303,7 +302,7 @@ impl<W: Worker> Solve<W> {
     pub(crate) fn dirs(&self, tree: &Tree) -> Vec<PathBuf> {
         let own = tree.layers();
         let own = own.iter().rev().map(|layer| self.shared.worker.layer_path(layer));
-        own.chain(tree.base.iter().flat_map(|base| base.dirs.iter().cloned())).collect_vec()
+        own.chain(tree.base.iter().flat_map(|base| base.dirs.iter().cloned())).collect()
     }
 
     /// Runs a step, and returns its tree.
@@ -381,7 +380,7 @@ impl<W: Worker> Solve<W> {
         let top = self.shared.cache.link(&key, own.clone(), created_at, parent.top.clone());
         let record = Record {
             own: own.filter(|_| size.is_some()),
-            parents: parent.top.iter().map(|link| link.key.clone()).collect_vec(),
+            parents: parent.top.iter().map(|link| link.key.clone()).collect(),
             kind: "regular".into(),
             description: node.name.clone(),
             size: size.unwrap_or(0),
@@ -398,7 +397,7 @@ impl<W: Worker> Solve<W> {
 
     /// Returns the keys of all steps for which one was determined.
     pub(crate) fn asked(&self) -> Vec<String> {
-        self.keys.iter().filter_map(|key| key.get().cloned()).collect_vec()
+        self.keys.iter().filter_map(|key| key.get().cloned()).collect()
     }
 
     /// Returns the known keys by step.
@@ -412,9 +411,9 @@ impl<W: Worker> Solve<W> {
         chosen
             .flat_map(|chosen| {
                 let files = chosen.downloads.iter().map(|file| (file.url.clone(), format!("sha256:{}", file.digest)));
-                files.chain(chosen.repositories.iter().map(repositories::Repository::material)).collect_vec()
+                files.chain(chosen.repositories.iter().map(repositories::Repository::material)).collect::<Vec<_>>()
             })
-            .collect_vec()
+            .collect()
     }
 
     fn node(&self, id: NodeId) -> &Node {

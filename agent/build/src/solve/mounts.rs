@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hoist_toolbox::hex;
-use hoist_toolbox::{Collect, Order};
 use sha2::{Digest, Sha256};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
@@ -77,7 +76,7 @@ impl CacheMounts {
     pub(crate) fn list(&self) -> Vec<(String, PathBuf, u64, i64)> {
         let entries = |dir: &Path| fs_err::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
         let mut found = Vec::new();
-        for dir in entries(&self.root).flat_map(|dir| entries(&dir).collect_vec()).filter(|path| path.is_dir()) {
+        for dir in entries(&self.root).flat_map(|dir| entries(&dir).collect::<Vec<_>>()).filter(|path| path.is_dir()) {
             let size = super::output::settle(&dir, None).ok().flatten().unwrap_or(0);
             let modified = fs_err::metadata(&dir).ok().and_then(|meta| meta.modified().ok());
             let modified = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
@@ -109,8 +108,8 @@ impl<W: Worker> Solve<W> {
             .map(|mount| &mount.kind)
             .filter(|kind| matches!(kind, MountKind::Cache { .. }))
             .enumerate()
-            .collect_vec();
-        wanted.order_by_key(|(_, kind)| match kind {
+            .collect();
+        wanted.sort_by_key(|(_, kind)| match kind {
             MountKind::Cache { id, .. } => id.clone(),
             _ => String::new(),
         });
@@ -130,8 +129,8 @@ impl<W: Worker> Solve<W> {
             }
             locked.push((at, taken));
         }
-        locked.order_by_key(|(at, _)| *at);
-        Ok(locked.into_iter().map(|(_, locked)| locked).collect_vec())
+        locked.sort_by_key(|(at, _)| *at);
+        Ok(locked.into_iter().map(|(_, locked)| locked).collect())
     }
 
     /// Creates a cache mount's directory with its initial contents. It becomes visible once it is complete.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, FuturesUnordered};
-use hoist_toolbox::Collect;
 
 use super::{Solve, Tree};
 use crate::graph::{NodeId, Op, Origin};
@@ -117,7 +116,7 @@ impl<W: Worker> Solve<W> {
     async fn find_keys(self: &Arc<Self>) -> Result<(), BuildError> {
         let ids = || (0..self.graph.nodes.len()).filter(|id| !self.fresh[*id]);
         // In the order of the file, so that the first error is the one reported.
-        let copies: Vec<NodeId> = ids().filter(|id| self.copies_from_outside(*id)).collect_vec();
+        let copies: Vec<NodeId> = ids().filter(|id| self.copies_from_outside(*id)).collect();
         let mut reading = stream::iter(copies)
             .map(|id| {
                 let this = Arc::clone(self);

@@ -5,7 +5,6 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use hoist_toolbox::Collect;
 use rustix::fs::{AtFlags, FileType, Timespec, Timestamps, statat, utimensat};
 
 use crate::tree::{Descent, Root, names};
@@ -73,7 +72,7 @@ impl Lines {
                 self.line(&mut state, stream);
             }
         }
-        state.last.drain(..).collect_vec()
+        state.last.drain(..).collect()
     }
 }
 

@@ -5,8 +5,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hoist_toolbox::Collect;
-
 use super::mounts::Locked;
 use super::output::Lines;
 use super::{Solve, Tree, blocking};
@@ -42,7 +40,7 @@ impl<W: Worker> Solve<W> {
         let lines = Arc::new(Lines::new(self.step(id), self.events.clone()));
         let request = RunRequest {
             args: run.args.clone(),
-            env: run.env.iter().chain(&run.hidden_env).chain(&mounted.env).cloned().collect_vec(),
+            env: run.env.iter().chain(&run.hidden_env).chain(&mounted.env).cloned().collect(),
             user: run.user.clone(),
             cwd: run.cwd.clone(),
             lower,

@@ -7,10 +7,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::{
-    Collect,
-    ids::{Ids, NotedOwner},
-};
+use hoist_toolbox::ids::{Ids, NotedOwner};
 use rustix::fs::{
     AtFlags, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid, XattrFlags, mkdirat, openat, statat,
     unlinkat,
@@ -272,7 +269,7 @@ impl<'a> Into<'a> {
         let fail = |error: Errno| BuildError::io("open the directory", self.base.join(path), error);
         let mut dir = fd.try_clone().map_err(|error| BuildError::io("open the directory", path, error))?;
         let mut at = open.clone();
-        let rest = path.strip_prefix(open).unwrap_or(path).iter().map(OsStr::to_owned).collect_vec();
+        let rest: Vec<_> = path.strip_prefix(open).unwrap_or(path).iter().map(OsStr::to_owned).collect();
         let mut more = Vec::new();
         for name in rest {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;

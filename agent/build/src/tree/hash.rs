@@ -6,7 +6,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use hoist_toolbox::{Collect, Order};
 use rustix::fs::{OFlags, Stat};
 use sha2::{Digest, Sha256};
 
@@ -122,14 +121,14 @@ fn contents(root: &Root, items: &[Item], known: &dyn FileDigests) -> Result<Hash
                     Ok(())
                 })
             })
-            .collect_vec();
+            .collect();
         workers.into_iter().try_for_each(|worker| match worker.join() {
             Ok(result) => result,
             Err(panic) => std::panic::resume_unwind(panic),
         })
     })?;
     let mut done = done.into_inner().unwrap_or_else(PoisonError::into_inner);
-    done.order_by_key(|piece| (piece.item, piece.offset));
+    done.sort_by_key(|piece| (piece.item, piece.offset));
     let mut fresh = Vec::new();
     for whole in done.chunk_by(|a, b| a.item == b.item) {
         let digest = match whole {

@@ -1,7 +1,5 @@
 //! Parses `--chmod`: octal numbers and chmod(1)'s symbolic modes.
 
-use hoist_toolbox::Collect;
-
 /// A change of permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ModeChange {
@@ -47,7 +45,7 @@ impl ModeChange {
             // `u+r-w` contains two changes to the same bits.
             while let Some(operator) = rest.chars().next() {
                 let end = rest[1..].find(['+', '-', '=']).map_or(rest.len(), |at| at + 1);
-                let permissions: Vec<char> = rest[1..end].chars().collect_vec();
+                let permissions: Vec<char> = rest[1..end].chars().collect();
                 let copies = permissions.iter().any(|c| "ugo".contains(*c));
                 if permissions.iter().any(|c| !"rwxXstugo".contains(*c)) || (copies && permissions.len() > 1) {
                     return None;

@@ -7,7 +7,6 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 
 use hoist_toolbox::ids::{Ids, NotedOwner};
-use hoist_toolbox::{Collect, Order};
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, ResolveFlags, Stat, openat, openat2};
 use rustix::io::Errno;
 
@@ -111,7 +110,7 @@ impl Root {
         if let Ok(real) = self.resolve(path) {
             return Ok(cleaned(&real));
         }
-        let mut left: Vec<OsString> = cleaned(path).iter().rev().map(OsStr::to_owned).collect_vec();
+        let mut left: Vec<OsString> = cleaned(path).iter().rev().map(OsStr::to_owned).collect();
         let (mut place, mut links) = (PathBuf::new(), 0);
         while let Some(part) = left.pop() {
             if part == ".." {
@@ -162,7 +161,7 @@ pub(crate) fn names(dir: impl AsFd) -> io::Result<Vec<OsString>> {
             names.push(OsString::from_vec(name.to_vec()));
         }
     }
-    names.order_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
+    names.sort_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
     Ok(names)
 }
 

@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::{Collect, path_match};
+use hoist_toolbox::path_match;
 use rustix::fs::{AtFlags, FileType, OFlags, Stat, statat};
 use rustix::io::Errno;
 
@@ -84,7 +84,7 @@ impl Selection {
             let items = self.items[*start..end].to_vec();
             Self { single_file: is_file(&items), items, sources: 1, starts: vec![0] }
         };
-        self.starts.iter().zip(ends).map(one).collect_vec()
+        self.starts.iter().zip(ends).map(one).collect()
     }
 }
 
@@ -180,7 +180,7 @@ fn expand(root: &Root, source: &str, wish: &Wish<'_>) -> Result<Vec<PathBuf>, Bu
         return Ok(if root.stat(&path).is_ok() { vec![path] } else { Vec::new() });
     }
     let parts: Vec<String> =
-        cleaned(Path::new(source)).iter().map(|part| part.to_string_lossy().into_owned()).collect_vec();
+        cleaned(Path::new(source)).iter().map(|part| part.to_string_lossy().into_owned()).collect();
     matching(root, &parts, wish).map_err(|error| BuildError::io("look for", source, error))
 }
 
@@ -369,8 +369,8 @@ pub(crate) fn near(root: &Root, path: &Path) -> Option<String> {
 
 /// Returns how many insertions, removals and replacements turn one text into the other.
 fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect_vec(), b.chars().collect_vec());
-    let mut row: Vec<usize> = (0..=b.len()).collect_vec();
+    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
+    let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, from) in a.iter().enumerate() {
         let mut corner = row[0];
         row[0] = i + 1;

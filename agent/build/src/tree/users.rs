@@ -2,8 +2,6 @@
 
 use std::path::Path;
 
-use hoist_toolbox::Collect;
-
 use super::root::Root;
 use crate::BuildError;
 
@@ -43,7 +41,7 @@ fn numbers(text: &str, name: &str) -> Option<(u32, Vec<String>)> {
             return None;
         }
         let number = fields.nth(1)?.parse().ok()?;
-        Some((number, fields.map(str::to_owned).collect_vec()))
+        Some((number, fields.map(str::to_owned).collect()))
     })
 }
 

@@ -1,14 +1,15 @@
 //! Records who holds which device. This is only kept in memory, as each container's state and each task contains its
 //! own part of it.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 /// The key of a device in the ledger: its kind and its name.
 pub type Key = (String, String);
 
 /// The part of a device that one holder has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
     /// A container's id, or a name that another kind of holder chose.
     pub holder: String,
@@ -20,7 +21,7 @@ pub struct Hold {
 /// All current holds.
 #[derive(Debug, Clone, Default)]
 pub struct Ledger {
-    holds: SortedMap<Key, Vec<Hold>>,
+    holds: BTreeMap<Key, Vec<Hold>>,
 }
 
 impl Ledger {

@@ -1,8 +1,9 @@
 //! Parses requests for devices.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::spec::DeviceRequest;
 use hoist_proto::unit::parse_bytes;
-use hoist_toolbox::SortedMap;
 
 use crate::{ChoiceError, Result};
 
@@ -92,7 +93,7 @@ impl Request {
     }
 }
 
-fn options(given: &SortedMap<String, String>) -> Result<(Option<Share>, Needs)> {
+fn options(given: &BTreeMap<String, String>) -> Result<(Option<Share>, Needs)> {
     let bad = |key: &str, value: &str, why: &str| ChoiceError::Request(format!("option {key}={value}: {why}"));
     let mut needs = Needs::default();
     let (mut fraction, mut mps, mut memory) = (None, false, None);

@@ -1,9 +1,10 @@
 //! Chooses the devices for a request. This is a pure function of the existing devices and their holders.
 
+use std::collections::BTreeSet;
+
 use hoist_proto::spec::{
     AssignedDevice, DeviceKind as Kind, DeviceRequest, DeviceSource as Source, NodeDevice as Device,
 };
-use hoist_toolbox::SortedSet;
 
 use crate::name::plain_address;
 use crate::request::{Needs, Request, Share, Which, is_model, version};
@@ -113,7 +114,7 @@ pub fn stand_ins<'a>(machines: impl Iterator<Item = &'a [Kind]> + Clone) -> Stan
 fn parts_stand_in<'a>(machines: impl Iterator<Item = &'a [Kind]> + Clone) -> bool {
     let is_part = |device: &Device| !device.facts.parent.is_empty();
     let divided = machines.clone().flatten().filter(|kind| kind.devices.iter().any(is_part));
-    let divided: SortedSet<&str> = divided.map(|kind| kind.name.as_str()).collect();
+    let divided: BTreeSet<&str> = divided.map(|kind| kind.name.as_str()).collect();
     divided.is_empty()
         || !machines.flatten().any(|kind| divided.contains(&*kind.name) && !kind.devices.iter().all(is_part))
 }

@@ -1,9 +1,8 @@
 //! The CDI specifications of a machine: all files in some directories, which are read again when one of them changes.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-
-use hoist_toolbox::{Collect, Order, SortedMap};
 
 use super::{Device, Edits, QualifiedName, Spec, read};
 use crate::{DeviceError, Result};
@@ -89,8 +88,8 @@ impl Cache {
                     let meta = std::fs::metadata(&path).ok().filter(std::fs::Metadata::is_file)?;
                     Some((path, meta.len(), meta.modified().ok(), meta.ino()))
                 })
-                .collect_vec();
-            files.order();
+                .collect();
+            files.sort();
             found.extend(files);
         }
         found
@@ -102,7 +101,7 @@ impl Cache {
     }
 
     /// Returns each device once, sorted by name, without those in conflict.
-    pub fn devices(&self) -> SortedMap<QualifiedName, Found<'_>> {
+    pub fn devices(&self) -> BTreeMap<QualifiedName, Found<'_>> {
         let names = self.specs.iter().flat_map(|file| {
             file.spec
                 .devices
@@ -122,7 +121,7 @@ impl Cache {
             let device = file.spec.devices.iter().find(|device| device.name == name.name)?;
             Some((file, device))
         });
-        let mut having = having.collect_vec();
+        let mut having: Vec<_> = having.collect();
         let top = having.iter().map(|(file, _)| file.rank).max();
         having.retain(|(file, _)| Some(file.rank) == top);
         match having[..] {
@@ -130,23 +129,23 @@ impl Cache {
             [] => Err(DeviceError::NoSuchDevice { name: name.to_string(), hint: self.hint(name) }),
             _ => Err(DeviceError::Conflict {
                 name: name.to_string(),
-                paths: having.iter().map(|(file, _)| file.path.clone()).collect_vec(),
+                paths: having.iter().map(|(file, _)| file.path.clone()).collect(),
             }),
         }
     }
 
     fn hint(&self, name: &QualifiedName) -> String {
-        let errors: Vec<String> = self.errors.iter().map(ToString::to_string).collect_vec();
+        let errors: Vec<String> = self.errors.iter().map(ToString::to_string).collect();
         if !errors.is_empty() {
             return errors.join("; ");
         }
         let devices = self.devices();
         let siblings: Vec<&str> =
-            devices.keys().filter(|other| other.kind == name.kind).map(|other| other.name.as_str()).collect_vec();
+            devices.keys().filter(|other| other.kind == name.kind).map(|other| other.name.as_str()).collect();
         if !siblings.is_empty() {
             return format!("{} has {}", name.kind, siblings.join(", "));
         }
-        let dirs: Vec<String> = self.dirs.iter().map(|dir| dir.display().to_string()).collect_vec();
+        let dirs: Vec<String> = self.dirs.iter().map(|dir| dir.display().to_string()).collect();
         format!("no file in {} describes the kind {}", dirs.join(", "), name.kind)
     }
 }

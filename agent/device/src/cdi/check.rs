@@ -1,11 +1,10 @@
 //! Checks the values of a specification; its keys are checked when it is parsed.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use super::version::{minimum, rank};
 use super::{Edits, Spec};
 use hoist_choice::{check_device, check_kind};
-use hoist_toolbox::SortedMap;
 
 /// The key, and what is wrong with it.
 type Wrong = (String, String);
@@ -41,7 +40,7 @@ pub(super) fn check(spec: &Spec) -> Result<(), Wrong> {
     Ok(())
 }
 
-fn annotations(annotations: &SortedMap<String, String>, at: &str) -> Result<(), Wrong> {
+fn annotations(annotations: &BTreeMap<String, String>, at: &str) -> Result<(), Wrong> {
     let size: usize = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
     if size > 256 << 10 {
         return Err((at.to_owned(), format!("{size} bytes are more than 256 KiB")));

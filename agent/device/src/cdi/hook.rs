@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::ExitCode;
 
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use rustix::fs::{CWD, Dir, Mode, OFlags, ResolveFlags, openat2};
 
 use super::Image;
@@ -36,12 +36,7 @@ impl Image for Root {
 
     fn names(&self, dir: &str) -> Vec<String> {
         let entries = self.open(dir).and_then(|dir| Ok(Dir::new(dir)?));
-        entries
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|entry| entry.file_name().to_string_lossy().into_owned())
-            .collect_vec()
+        entries.into_iter().flatten().flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
     }
 }
 
@@ -52,7 +47,7 @@ pub fn run_if_asked(words: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     if words.next()? != OWN {
         return None;
     }
-    let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect_vec();
+    let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     let (name, arguments) = words.split_first().map_or(("", &[][..]), |(name, rest)| (name.as_str(), rest));
     let done = match name {
         "update-ldcache" => update(arguments, io::stdin().lock()),

@@ -1,17 +1,18 @@
 //! The contents of a specification's file. Unknown keys are errors.
 
-use hoist_toolbox::{DeserializeFields, SortedMap};
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// A specification, which is one file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Spec {
     pub cdi_version: String,
     /// `vendor.com/class`
     pub kind: String,
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub annotations: SortedMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
     pub devices: Vec<Device>,
     /// Applied once to a container that gets any of the devices.
     #[serde(default, skip_serializing_if = "Edits::is_empty")]
@@ -19,12 +20,12 @@ pub struct Spec {
 }
 
 /// One device of a kind.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Device {
     pub name: String,
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub annotations: SortedMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
     pub container_edits: Edits,
 }
 
@@ -67,7 +68,7 @@ impl Edits {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeviceNode {
     /// The path in the container.
@@ -105,7 +106,7 @@ impl DeviceNode {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NetDevice {
     pub host_interface_name: String,
@@ -113,7 +114,7 @@ pub struct NetDevice {
     pub name: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Mount {
     pub host_path: String,
@@ -124,7 +125,7 @@ pub struct Mount {
     pub options: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Hook {
     pub hook_name: String,
@@ -138,7 +139,7 @@ pub struct Hook {
     pub timeout: Option<i64>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct IntelRdt {
     #[serde(default, rename = "closID", skip_serializing_if = "Option::is_none")]

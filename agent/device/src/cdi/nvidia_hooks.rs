@@ -5,9 +5,10 @@
 //! image. Here, links are replaced by mounts of their targets. Libraries are mounted where the image's loader searches
 //! by default, and are added to its cache. Thus no program has to run, or even be installed.
 
-use std::path::{Component, Path, PathBuf};
-
-use hoist_toolbox::{SortedMap, SortedSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Component, Path, PathBuf},
+};
 
 use super::{DeviceNode, Edits, Hook, Mount};
 use crate::loader_cache::Library;
@@ -37,7 +38,7 @@ pub(super) struct Wanted {
     /// `(target, link)`
     links: Vec<(String, String)>,
     /// Directories with libraries that the loader must find.
-    pub folders: SortedSet<String>,
+    pub folders: BTreeSet<String>,
     /// The image's directory with CUDA's libraries for older drivers, and the version of the host's driver.
     pub compat: Option<(String, String)>,
 }
@@ -46,7 +47,7 @@ pub(super) struct Wanted {
 #[derive(Debug, Default)]
 pub(crate) struct Done {
     /// Directories with libraries that the loader must find.
-    pub folders: SortedSet<String>,
+    pub folders: BTreeSet<String>,
     /// The image's directory with CUDA's libraries for older drivers, and the version of the host's driver.
     pub compat: Option<(String, String)>,
 }
@@ -77,7 +78,7 @@ pub(crate) fn hook_for_others(edits: &Edits, driver: &str) -> Result<Hook> {
     // The file may have been replaced by a newer version since this process started.
     let path = program.strip_suffix(" (deleted)").unwrap_or(&program).to_owned();
     let libraries = edits.mounts.iter().filter(|mount| is_library(mount));
-    let folders: SortedSet<&str> =
+    let folders: BTreeSet<&str> =
         libraries.filter_map(|mount| Some(mount.container_path.rsplit_once('/')?.0)).collect();
     let mut args = vec!["hoist".to_owned(), OWN.to_owned(), "update-ldcache".to_owned()];
     args.extend(folders.iter().flat_map(|folder| ["--folder".to_owned(), (*folder).to_owned()]));
@@ -136,7 +137,7 @@ fn values<'a>(arguments: &'a [String], name: &'a str) -> impl Iterator<Item = &'
 
 /// Mounts libraries under all names that the loader's cache would contain, which are those of links to them on the
 /// host.
-fn library_names(edits: &mut Edits, folders: &SortedSet<String>) {
+fn library_names(edits: &mut Edits, folders: &BTreeSet<String>) {
     let mut more = Vec::new();
     for mount in edits.mounts.iter().filter(|mount| is_library(mount)) {
         let (inside, host) = (Path::new(&mount.container_path), Path::new(&mount.host_path));
@@ -190,14 +191,14 @@ fn links(edits: &mut Edits, mut links: Vec<(String, String)>) {
 }
 
 /// Mounts libraries a second time if the image's loader does not search their directory by default.
-fn place(edits: &mut Edits, folders: &SortedSet<String>, image: &dyn Image) {
+fn place(edits: &mut Edits, folders: &BTreeSet<String>, image: &dyn Image) {
     let Some(dir) = library_dir(image) else { return };
     let multiarch = dir.strip_prefix("/usr/lib/").map(|rest| format!("/lib/{rest}"));
     let looks = |folder: &str| match &multiarch {
         Some(short) => [dir.as_str(), short, "/usr/lib", "/lib"].contains(&folder),
         None => ["/usr/lib64", "/lib64", "/usr/lib", "/lib"].contains(&folder),
     };
-    let mut more = SortedMap::new();
+    let mut more = BTreeMap::new();
     for mount in edits.mounts.iter().filter(|mount| is_library(mount)) {
         let inside = Path::new(&mount.container_path);
         let folder = inside.parent().map(|parent| parent.to_string_lossy().into_owned()).unwrap_or_default();

@@ -1,7 +1,5 @@
 //! Converts a kind of devices to a CDI specification.
 
-use hoist_toolbox::Collect;
-
 use crate::cdi::{self, Edits, Spec};
 use crate::inventory::{Inventory, Kind, Source};
 use crate::{DeviceError, Result};
@@ -11,7 +9,7 @@ pub(super) fn find(inventory: &Inventory, kind: &str) -> Result<Kind> {
     let fits =
         |one: &&Kind| one.source != Source::Cdi && one.name.contains('/') && (kind.is_empty() || one.name == kind);
     inventory.kinds.iter().find(fits).cloned().ok_or_else(|| {
-        let there: Vec<&str> = inventory.kinds.iter().map(|kind| kind.name.as_str()).collect_vec();
+        let there: Vec<&str> = inventory.kinds.iter().map(|kind| kind.name.as_str()).collect();
         DeviceError::Impossible(format!(
             "nothing to generate{}: no driver, sysfs entry or setting describes such devices (there are: {}){}",
             if kind.is_empty() { String::new() } else { format!(" for {kind}") },

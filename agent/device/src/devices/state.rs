@@ -1,10 +1,10 @@
 //! The list of devices from all sources, and their problems.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use hoist_choice::Key;
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::Options;
 use crate::cdi::{Cache, DeviceNode, Edits};
@@ -18,14 +18,14 @@ const HARDWARE_EVERY: Duration = Duration::from_secs(30);
 
 pub(super) struct State {
     cache: Cache,
-    pub declared: SortedMap<String, Declared>,
+    pub declared: BTreeMap<String, Declared>,
     fixed: Vec<Kind>,
     /// When sysfs was last read; `found` are the devices from it.
     asked: Option<Instant>,
     found: Vec<Kind>,
-    pub aside: SortedMap<Key, String>,
+    pub aside: BTreeMap<Key, String>,
     /// Devices that could not be assigned, with the reason and the missing file.
-    missing: SortedMap<Key, (String, PathBuf)>,
+    missing: BTreeMap<Key, (String, PathBuf)>,
     pub faults: Faults,
     /// When the devices were last measured.
     pub looked: Option<Instant>,
@@ -42,8 +42,8 @@ impl State {
             fixed,
             asked: None,
             found: Vec::new(),
-            aside: SortedMap::new(),
-            missing: SortedMap::new(),
+            aside: BTreeMap::new(),
+            missing: BTreeMap::new(),
             faults: Faults::default(),
             looked: None,
             inventory: Inventory::default(),
@@ -55,7 +55,7 @@ impl State {
     pub fn has_changed(&mut self) -> bool {
         let devices = self.inventory.kinds.iter().flat_map(|kind| kind.devices.iter().map(move |one| (kind, one)));
         let now: Vec<(Key, Option<String>)> =
-            devices.map(|(kind, one)| ((kind.name.clone(), one.name.clone()), one.set_aside.clone())).collect_vec();
+            devices.map(|(kind, one)| ((kind.name.clone(), one.name.clone()), one.set_aside.clone())).collect();
         let changed = self.before != now;
         self.before = now;
         changed

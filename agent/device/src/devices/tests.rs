@@ -1,12 +1,13 @@
+use std::collections::BTreeMap;
+
 use hoist_choice::{Ledger, Pool, choose_all};
 use hoist_proto::spec::DeviceRequest;
-use hoist_toolbox::SortedMap;
 
 use crate::inventory::near;
 use crate::{Assigned, Declared, DeviceError, Devices, Options};
 
 fn devices(declared: &str) -> Devices {
-    let declared: SortedMap<String, Declared> = serde_json::from_str(declared).unwrap();
+    let declared: BTreeMap<String, Declared> = serde_json::from_str(declared).unwrap();
     Devices::new(Options { spec_dirs: Vec::new(), declared, generic: Vec::new(), hardware: false }).unwrap()
 }
 

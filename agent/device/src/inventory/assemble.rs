@@ -1,6 +1,6 @@
 //! Combines the devices from all sources into one list of kinds.
 
-use hoist_toolbox::{Collect, Order, SortedMap};
+use std::collections::BTreeMap;
 
 use super::declared::class;
 use super::{Declared, Device, Group, Inventory, Kind, Source};
@@ -15,15 +15,14 @@ const SIDE_BY_SIDE: [&str; 3] = [nvidia::KIND, "amd.com/gpu", "intel.com/gpu"];
 /// `side_by_side` determines whether containers share GPUs.
 pub(crate) fn assemble(
     cache: &Cache,
-    declared: &SortedMap<String, Declared>,
+    declared: &BTreeMap<String, Declared>,
     fixed: &[Kind],
     found: Vec<Kind>,
-    aside: &SortedMap<(String, String), String>,
-    faults: &SortedMap<(String, String), Fault>,
+    aside: &BTreeMap<(String, String), String>,
+    faults: &BTreeMap<(String, String), Fault>,
     side_by_side: bool,
 ) -> Inventory {
-    let mut inventory =
-        Inventory { kinds: found, warnings: cache.errors().iter().map(ToString::to_string).collect_vec() };
+    let mut inventory = Inventory { kinds: found, warnings: cache.errors().iter().map(ToString::to_string).collect() };
     for kind in from_cdi(cache) {
         match inventory.kinds.iter_mut().find(|known| known.name == kind.name) {
             Some(known) => {
@@ -108,7 +107,7 @@ fn from_cdi(cache: &Cache) -> Vec<Kind> {
     for kind in &mut kinds {
         // Numeric names are sorted as numbers.
         let key = |device: &Device| device.short().parse::<u32>().unwrap_or(u32::MAX);
-        kind.devices.order_by(|one, other| key(one).cmp(&key(other)).then_with(|| one.name.cmp(&other.name)));
+        kind.devices.sort_by(|one, other| key(one).cmp(&key(other)).then_with(|| one.name.cmp(&other.name)));
         for (index, device) in (0..).zip(&mut kind.devices) {
             device.index = index;
         }
@@ -118,7 +117,7 @@ fn from_cdi(cache: &Cache) -> Vec<Kind> {
                 device.edits = all.edits;
                 kind.devices.push(device);
             } else {
-                let members = (0..kind.devices.len()).collect_vec();
+                let members = (0..kind.devices.len()).collect();
                 kind.groups.insert("all".into(), Group { members, ..all });
             }
         }
@@ -153,10 +152,10 @@ fn driver_version(edits: &Edits) -> Option<String> {
 /// with one of them sees.
 fn describe(known: &mut Kind, cdi: Kind, stale: bool) {
     for described in cdi.devices {
-        let names: Vec<&String> = std::iter::once(&described.name).chain(&described.aliases).collect_vec();
+        let names: Vec<&String> = std::iter::once(&described.name).chain(&described.aliases).collect();
         match known.devices.iter_mut().find(|device| names.iter().any(|name| device.is(name))) {
             Some(device) => {
-                let more: Vec<String> = names.into_iter().filter(|name| !device.is(name)).cloned().collect_vec();
+                let more: Vec<String> = names.into_iter().filter(|name| !device.is(name)).cloned().collect();
                 device.aliases.extend(more);
                 device.annotations = described.annotations;
                 if !stale {
@@ -173,7 +172,7 @@ fn describe(known: &mut Kind, cdi: Kind, stale: bool) {
     known.described = true;
     known.common = Edits::default();
     if let Some(all) = cdi.groups.get("all") {
-        let members = (0..known.devices.len()).collect_vec();
+        let members = (0..known.devices.len()).collect();
         known.groups.insert("all".into(), Group { members, edits: all.edits.clone() });
     }
     for (index, device) in (0..).zip(&mut known.devices) {

@@ -1,6 +1,5 @@
 //! Devices that are declared in the node's settings.
 
-use hoist_toolbox::{Collect, DeserializeFields};
 use serde::{Deserialize, Serialize};
 
 use super::{Device, Facts, Kind, Source};
@@ -8,7 +7,7 @@ use crate::cdi::{DeviceNode, Edits};
 use crate::{DeviceError, Result};
 
 /// One entry of the setting `devices`. The key is the kind's name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Declared {
     /// A plain counter of this size, without nodes.
@@ -114,7 +113,7 @@ impl Declared {
 
     pub(super) fn kind(&self, name: &str) -> Kind {
         let mut common = Edits { env: self.env.clone(), ..Edits::default() };
-        common.device_nodes = self.shared_nodes.iter().map(DeviceNode::at).collect_vec();
+        common.device_nodes = self.shared_nodes.iter().map(DeviceNode::at).collect();
         let facts = Facts { model: self.model.clone().unwrap_or_default(), memory: self.memory, ..Facts::default() };
         let make = |index: u32, node: Option<&DeclaredNode>| {
             let mut device = Device::named(index.to_string(), index);
@@ -133,8 +132,8 @@ impl Declared {
             device
         };
         let devices = match self.count {
-            Some(count) => (0..count).map(|index| make(index, None)).collect_vec(),
-            None => (0..).zip(&self.nodes).map(|(index, node)| make(index, Some(node))).collect_vec(),
+            Some(count) => (0..count).map(|index| make(index, None)).collect(),
+            None => (0..).zip(&self.nodes).map(|(index, node)| make(index, Some(node))).collect(),
         };
         let capabilities = if self.capabilities.is_empty() { class(name) } else { self.capabilities.clone() };
         Kind {

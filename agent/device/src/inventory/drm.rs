@@ -1,8 +1,9 @@
 //! Finds AMD and Intel GPUs in sysfs.
 
-use std::path::{Path, PathBuf};
-
-use hoist_toolbox::{Collect, Order, SortedMap};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use super::{Device, Kind, Source};
 use crate::cdi::{DeviceNode, Edits};
@@ -25,9 +26,9 @@ pub(crate) fn discover(sys: &Path, dev: &Path) -> Vec<Kind> {
             let number = entry.file_name().to_str()?.strip_prefix("card")?.parse().ok()?;
             Some((number, entry.path()))
         })
-        .collect_vec();
-    cards.order();
-    let mut found: SortedMap<&str, Vec<Device>> = SortedMap::new();
+        .collect();
+    cards.sort();
+    let mut found: BTreeMap<&str, Vec<Device>> = BTreeMap::new();
     for (card, path) in &cards {
         let hardware = path.join("device");
         let part_of = part_of(sys, &hardware, &cards);
@@ -53,12 +54,12 @@ pub(crate) fn discover(sys: &Path, dev: &Path) -> Vec<Kind> {
             name: (*name).to_owned(),
             source: Source::Sysfs,
             capabilities: ["gpu", "compute", "graphics", "video", "display", "utility"].map(str::to_owned).to_vec(),
-            common: Edits { device_nodes: shared.map(|path| DeviceNode::at(*path)).collect_vec(), ..Edits::default() },
+            common: Edits { device_nodes: shared.map(|path| DeviceNode::at(*path)).collect(), ..Edits::default() },
             devices,
             ..Kind::default()
         })
     };
-    VENDORS.iter().filter_map(kind).collect_vec()
+    VENDORS.iter().filter_map(kind).collect()
 }
 
 /// Counts the GPUs on the PCI bus, with or without a driver. Simple display adapters, as in servers, do not count.
@@ -124,7 +125,7 @@ fn device(index: u32, card: u32, hardware: &Path, part_of: Option<&Path>, dev: &
         .into_iter()
         .flatten()
         .filter(|alias| *alias != device.name)
-        .collect_vec();
+        .collect();
     let product = read(&whole.join("product_name"));
     device.facts.model = if product.is_empty() { read(&whole.join("device")) } else { product };
     device.facts.memory = read(&whole.join("mem_info_vram_total")).parse().ok();

@@ -5,8 +5,9 @@ mod declared;
 mod drm;
 
 pub use hoist_proto::spec::{DeviceFacts as Facts, DeviceSource as Source};
+use std::collections::BTreeMap;
+
 use hoist_proto::spec::{DeviceKind, NodeDevice};
-use hoist_toolbox::{Collect, SortedMap};
 use serde::Serialize;
 
 pub(crate) use assemble::assemble;
@@ -30,7 +31,7 @@ pub struct Kind {
     pub devices: Vec<Device>,
     /// Names that stand for several devices, such as `all`.
     #[serde(skip)]
-    pub groups: SortedMap<String, Group>,
+    pub groups: BTreeMap<String, Group>,
     /// Whether the devices are available to everyone at any time, and are not counted.
     pub open: bool,
     /// Whether containers that request no share use the devices together ([`DeviceKind::common`]).
@@ -53,7 +54,7 @@ impl Kind {
             groups: self.groups.keys().cloned().collect(),
             open: self.open,
             common: self.side_by_side,
-            devices: self.devices.iter().map(Device::plain).collect_vec(),
+            devices: self.devices.iter().map(Device::plain).collect(),
         }
     }
 }
@@ -86,7 +87,7 @@ pub struct Device {
     pub faulty: bool,
     /// The annotations from its CDI specification.
     #[serde(skip)]
-    pub annotations: SortedMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
     #[serde(skip)]
     pub edits: Edits,
     /// Whether node paths can contain `{index}`, which is replaced by the device's index in the container.
@@ -117,7 +118,7 @@ impl Device {
             shares: 1,
             set_aside: None,
             faulty: false,
-            annotations: SortedMap::new(),
+            annotations: BTreeMap::new(),
             edits: Edits::default(),
             renumbered: false,
         }

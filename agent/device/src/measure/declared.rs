@@ -3,13 +3,13 @@
 
 use hoist_proto::spec::{DeviceFigures, DeviceProcess};
 use hoist_proto::unit::parse_bytes;
-use hoist_toolbox::{Collect, DeserializeFields, json};
+use hoist_toolbox::json;
 use serde::Deserialize;
 
 use crate::Declared;
 
 /// The contents of the file `figures`, in the units that people use.
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 struct File {
     /// Percent.
@@ -26,7 +26,7 @@ struct File {
     processes: Vec<Process>,
 }
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Process {
     pid: u32,
@@ -76,7 +76,7 @@ pub(super) fn figures(declared: &Declared, index: u32) -> Option<DeviceFigures> 
         clock: file.clock,
         memory_clock: file.memory_clock,
         energy_millijoules: file.energy.map(millis),
-        processes: file.processes.into_iter().map(process).collect_vec(),
+        processes: file.processes.into_iter().map(process).collect(),
     })
 }
 

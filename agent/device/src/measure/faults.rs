@@ -1,10 +1,12 @@
 //! The faults of devices. A device with a fault is set aside automatically, and returned once it has worked for a
 //! while.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use hoist_choice::Key;
-use hoist_toolbox::SortedMap;
 
 /// How long a device must work before it is returned.
 const WELL_FOR: Duration = Duration::from_secs(6);
@@ -20,7 +22,7 @@ pub(crate) struct Fault {
 /// The faults of all devices.
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
-    pub(crate) known: SortedMap<Key, Fault>,
+    pub(crate) known: BTreeMap<Key, Fault>,
 }
 
 impl Faults {

@@ -1,10 +1,9 @@
 //! Adds up how much holders use their devices.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use hoist_choice::{Key, Ledger};
 use hoist_proto::spec::{DeviceFigures, DeviceUse};
-use hoist_toolbox::{Collect, SortedMap};
 
 /// If two measurements are further apart than this, the time between them is not counted.
 const LONGEST: Duration = Duration::from_secs(60);
@@ -12,7 +11,7 @@ const LONGEST: Duration = Duration::from_secs(60);
 /// The usage of each holder.
 #[derive(Debug, Default)]
 pub(crate) struct Uses {
-    of: SortedMap<String, DeviceUse>,
+    of: BTreeMap<String, DeviceUse>,
 }
 
 impl Uses {
@@ -21,7 +20,7 @@ impl Uses {
     }
 
     pub(crate) fn all(&self) -> Vec<(String, DeviceUse)> {
-        self.of.iter().map(|(holder, used)| (holder.clone(), *used)).collect_vec()
+        self.of.iter().map(|(holder, used)| (holder.clone(), *used)).collect()
     }
 
     /// Forgets all holders that `keep` rejects. Former holders stay until then, so that their final usage can be read.

@@ -1,7 +1,8 @@
 //! Measures NVIDIA's GPUs through their driver.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::spec::{DeviceFigures, DeviceProcess};
-use hoist_toolbox::{Collect, SortedMap};
 use nvml_wrapper::enum_wrappers::device::{Clock, TemperatureSensor};
 use nvml_wrapper::enums::device::{SampleValue, UsedGpuMemory};
 use nvml_wrapper::struct_wrappers::device::ProcessInfo;
@@ -95,7 +96,7 @@ pub(super) fn figures(gpu: &Gpu<'_>) -> DeviceFigures {
 
 /// Merges the entries of each process.
 fn processes(all: impl Iterator<Item = ProcessInfo>) -> Vec<DeviceProcess> {
-    let mut by_pid: SortedMap<u32, Option<u64>> = SortedMap::new();
+    let mut by_pid: BTreeMap<u32, Option<u64>> = BTreeMap::new();
     for one in all {
         let memory = match one.used_gpu_memory {
             UsedGpuMemory::Used(bytes) => Some(bytes),
@@ -105,7 +106,7 @@ fn processes(all: impl Iterator<Item = ProcessInfo>) -> Vec<DeviceProcess> {
         // A process that uses both compute and graphics is listed twice, with the same memory.
         *known = (*known).max(memory);
     }
-    by_pid.into_iter().map(|(pid, memory)| DeviceProcess { pid, memory }).collect_vec()
+    by_pid.into_iter().map(|(pid, memory)| DeviceProcess { pid, memory }).collect()
 }
 
 #[cfg(test)]

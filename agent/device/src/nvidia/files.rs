@@ -4,9 +4,10 @@
 //! library is mounted under its own name and under the name of every link to it, so that no links have to be created
 //! and no programs have to be run in the container.
 
-use std::path::{Path, PathBuf};
-
-use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
 
 use super::library::WSL_NODE;
 use crate::cdi::{Edits, Mount};
@@ -108,13 +109,13 @@ impl Places {
         let cache = std::fs::read("/etc/ld.so.cache").ok().and_then(|file| LoaderCache::parse(&file));
         let known = cache.iter().flat_map(LoaderCache::paths).map(Path::new);
         let known = known.filter(|path| path.file_name().is_some_and(|name| is_ours(&name.to_string_lossy())));
-        let known: SortedSet<PathBuf> = known.filter_map(|path| Some(path.parent()?.to_owned())).collect();
+        let known: BTreeSet<PathBuf> = known.filter_map(|path| Some(path.parent()?.to_owned())).collect();
         let beside = |name: &str| near.as_ref().and_then(|dir| Some(dir.parent()?.join(name))).into_iter();
         let share = beside("share").map(|dir| (dir, "/usr/share"));
         Self {
-            programs: beside("bin").chain(PROGRAM_DIRS.map(PathBuf::from)).collect_vec(),
-            data: share.chain([("/usr/share".into(), "/usr/share"), ("/etc".into(), "/etc")]).collect_vec(),
-            libraries: near.iter().cloned().chain(known).chain(LIBRARY_DIRS.map(PathBuf::from)).collect_vec(),
+            programs: beside("bin").chain(PROGRAM_DIRS.map(PathBuf::from)).collect(),
+            data: share.chain([("/usr/share".into(), "/usr/share"), ("/etc".into(), "/etc")]).collect(),
+            libraries: near.iter().cloned().chain(known).chain(LIBRARY_DIRS.map(PathBuf::from)).collect(),
         }
     }
 }
@@ -203,7 +204,7 @@ impl Files {
         let sockets = ["/run/nvidia-persistenced/socket", "/run/nvidia-fabricmanager/socket"].map(PathBuf::from);
         let firmware = names(&firmware).into_iter().map(|name| firmware.join(name));
         let always = sockets.into_iter().chain(firmware).filter(|path| path.exists());
-        let always = always.map(|path| bind(&path, &path)).collect_vec();
+        let always = always.map(|path| bind(&path, &path)).collect();
         Ok(Self { library_dir, mounts, always, inside: Vec::new() })
     }
 
@@ -212,16 +213,11 @@ impl Files {
     fn of_wsl(dir: &Path) -> Self {
         let lib = dir.join("lib");
         let inside = names(&lib).into_iter().filter(|name| name.contains(".so"));
-        let inside = inside.map(|name| lib.join(name).to_string_lossy().into_owned()).collect_vec();
+        let inside = inside.map(|name| lib.join(name).to_string_lossy().into_owned()).collect();
         let smi = Some(lib.join("nvidia-smi")).filter(|path| path.is_file());
         let always =
             std::iter::once(bind(dir, dir)).chain(smi.map(|file| bind(&file, Path::new("/usr/bin/nvidia-smi"))));
-        Self {
-            library_dir: lib.to_string_lossy().into_owned(),
-            always: always.collect_vec(),
-            inside,
-            ..Self::default()
-        }
+        Self { library_dir: lib.to_string_lossy().into_owned(), always: always.collect(), inside, ..Self::default() }
     }
 
     /// Returns the mounts for some capabilities, or for all when empty.
@@ -232,7 +228,7 @@ impl Files {
             capabilities.is_empty() || capabilities.iter().any(same)
         };
         let mounts = self.mounts.iter().filter(|(of, _)| of.iter().any(wanted)).map(|(_, mount)| mount);
-        Edits { mounts: self.always.iter().chain(mounts).cloned().collect_vec(), ..Edits::default() }
+        Edits { mounts: self.always.iter().chain(mounts).cloned().collect(), ..Edits::default() }
     }
 }
 
@@ -249,13 +245,13 @@ struct Library {
 
 /// Finds the libraries of one version, by whether they are 32-bit and by all their names, including those of links. If
 /// several directories contain a name, the first one is used.
-fn libraries(version: &str, dirs: &[PathBuf]) -> SortedMap<(bool, String), Library> {
+fn libraries(version: &str, dirs: &[PathBuf]) -> BTreeMap<(bool, String), Library> {
     let ending = format!(".so.{version}");
     let stem = |name: &str| name.split(".so").next().unwrap_or_default().to_owned();
-    let all: Vec<(&PathBuf, Vec<String>)> = dirs.iter().map(|dir| (dir, names(dir))).collect_vec();
+    let all: Vec<(&PathBuf, Vec<String>)> = dirs.iter().map(|dir| (dir, names(dir))).collect();
     let own = all.iter().flat_map(|(_, names)| names).filter(|name| name.ends_with(&ending)).map(|name| stem(name));
-    let stems: SortedSet<String> = own.chain(OTHER_VERSIONS.map(str::to_owned)).collect();
-    let mut found = SortedMap::new();
+    let stems: BTreeSet<String> = own.chain(OTHER_VERSIONS.map(str::to_owned)).collect();
+    let mut found = BTreeMap::new();
     for (dir, names) in all {
         let ours = names.into_iter().filter(|name| name.contains(".so") && stems.contains(&stem(name)));
         // GBM looks up NVIDIA's memory allocator under this name.
@@ -282,8 +278,8 @@ pub(crate) fn is_narrow(file: &Path) -> bool {
 
 fn names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect_vec();
-    names.order();
+    let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.sort();
     names
 }
 

@@ -1,11 +1,11 @@
 //! Calls the driver's own library (NVML), if it is installed. Each call can take long or never return, so only the
 //! thread in `watch.rs` makes them.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::DeviceFigures;
-use hoist_toolbox::{Collect, SortedMap};
 use nvml_wrapper::bitmasks::event::EventTypes;
 use nvml_wrapper::enum_wrappers::device::TopologyLevel;
 use nvml_wrapper::enums::event::XidError;
@@ -81,7 +81,7 @@ pub(crate) trait Session {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Measure {
     /// Of the GPU, or of each of its parts, by name.
-    pub figures: SortedMap<String, DeviceFigures>,
+    pub figures: BTreeMap<String, DeviceFigures>,
     /// Whether rows of its memory are broken and could not be remapped.
     pub broken_rows: bool,
     /// Whether rows will be remapped at the next reset; until then, the GPU continues to work.
@@ -99,7 +99,7 @@ pub(crate) struct Library;
 impl Driver for Library {
     fn open(&self, work: &mut dyn FnMut(&mut dyn Session)) -> Result<(), Failure> {
         let nvml = Nvml::builder().lib_path(OsStr::new("libnvidia-ml.so.1")).init()?;
-        work(&mut Open { nvml: &nvml, gpus: SortedMap::new(), events: None, heard: Vec::new() });
+        work(&mut Open { nvml: &nvml, gpus: BTreeMap::new(), events: None, heard: Vec::new() });
         Ok(())
     }
 }
@@ -107,7 +107,7 @@ impl Driver for Library {
 struct Open<'a> {
     nvml: &'a Nvml,
     /// Handles are kept because the library cannot find any GPU by its UUID while one of them is lost.
-    gpus: SortedMap<u32, Handles<'a>>,
+    gpus: BTreeMap<u32, Handles<'a>>,
     events: Option<EventSet<'a>>,
     /// The GPUs that existed when `events` was created.
     heard: Vec<u32>,
@@ -139,8 +139,8 @@ impl Session for Open<'_> {
         // A divided GPU cannot be assigned as a whole.
         if known.whole.mig_mode().is_ok_and(|mode| mode.current == 1) {
             let parts = parts(self.nvml, &known.whole, &device);
-            let devices = parts.iter().map(|(device, _)| device.clone()).collect_vec();
-            known.parts = parts.into_iter().map(|(device, gpu)| (device.name, gpu)).collect_vec();
+            let devices = parts.iter().map(|(device, _)| device.clone()).collect();
+            known.parts = parts.into_iter().map(|(device, gpu)| (device.name, gpu)).collect();
             known.name.clear();
             return Ok(devices);
         }
@@ -151,8 +151,8 @@ impl Session for Open<'_> {
 
     fn link(&self, devices: &mut [Device]) {
         let handle = |device: &Device| self.gpus.get(&device.index).filter(|_| device.facts.parent.is_empty());
-        let gpus: Vec<Option<&Gpu<'_>>> = devices.iter().map(|device| Some(&handle(device)?.whole)).collect_vec();
-        let lines: Vec<Vec<String>> = gpus.iter().map(|gpu| gpu.map(nvlinks).unwrap_or_default()).collect_vec();
+        let gpus: Vec<Option<&Gpu<'_>>> = devices.iter().map(|device| Some(&handle(device)?.whole)).collect();
+        let lines: Vec<Vec<String>> = gpus.iter().map(|gpu| gpu.map(nvlinks).unwrap_or_default()).collect();
         for one in 0..devices.len() {
             for other in (0..devices.len()).filter(|other| *other != one) {
                 let (Some(a), Some(b)) = (gpus[one], gpus[other]) else { continue };
@@ -184,7 +184,7 @@ impl Session for Open<'_> {
     }
 
     fn errors(&mut self) -> Vec<(u32, u64)> {
-        let known: Vec<u32> = self.gpus.keys().copied().collect_vec();
+        let known: Vec<u32> = self.gpus.keys().copied().collect();
         if self.heard != known {
             self.events = listen(self.nvml, &self.gpus);
             self.heard = known;
@@ -222,10 +222,10 @@ fn is_same(one: &Gpu<'_>, other: &Gpu<'_>) -> bool {
 
 /// Subscribes to the errors of all GPUs that support this. If a GPU refuses, the set of events is lost, so a new one is
 /// created without that GPU.
-fn listen<'a>(nvml: &'a Nvml, gpus: &SortedMap<u32, Handles<'a>>) -> Option<EventSet<'a>> {
+fn listen<'a>(nvml: &'a Nvml, gpus: &BTreeMap<u32, Handles<'a>>) -> Option<EventSet<'a>> {
     let tells =
         |gpu: &Gpu<'_>| gpu.supported_event_types().is_ok_and(|types| types.contains(EventTypes::CRITICAL_XID_ERROR));
-    let mut telling: Vec<&Gpu<'a>> = gpus.values().map(|known| &known.whole).filter(|gpu| tells(gpu)).collect_vec();
+    let mut telling: Vec<&Gpu<'a>> = gpus.values().map(|known| &known.whole).filter(|gpu| tells(gpu)).collect();
     while !telling.is_empty() {
         let set = nvml.create_event_set().ok()?;
         let register = |set, (place, gpu): (usize, &&Gpu<'a>)| {
@@ -242,7 +242,7 @@ fn listen<'a>(nvml: &'a Nvml, gpus: &SortedMap<u32, Handles<'a>>) -> Option<Even
 fn whole(gpu: &Gpu<'_>, index: u32, version: &str) -> Result<Device, Failure> {
     let mut device = Device::named(gpu.uuid()?, index);
     let pci = gpu.pci_info().map(|pci| plain_address(&pci.bus_id)).unwrap_or_default();
-    device.aliases = [index.to_string(), pci.clone()].into_iter().filter(|alias| !alias.is_empty()).collect_vec();
+    device.aliases = [index.to_string(), pci.clone()].into_iter().filter(|alias| !alias.is_empty()).collect();
     device.facts = Facts {
         model: gpu.name().unwrap_or_default(),
         memory: memory_total(gpu),
@@ -329,5 +329,5 @@ fn pcie(nvml: &Nvml, one: &Gpu<'_>, other: &Gpu<'_>) -> u32 {
 /// Returns the PCI addresses at the other ends of a GPU's active links.
 fn nvlinks(gpu: &Gpu<'_>) -> Vec<String> {
     let active = (0..LINKS_MAX).map(|link| gpu.link_wrapper_for(link)).filter(|link| link.is_active().unwrap_or(false));
-    active.filter_map(|link| link.remote_pci_info().ok()).map(|pci| plain_address(&pci.bus_id)).collect_vec()
+    active.filter_map(|link| link.remote_pci_info().ok()).map(|pci| plain_address(&pci.bus_id)).collect()
 }

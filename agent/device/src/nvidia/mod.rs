@@ -16,7 +16,6 @@ pub(crate) use files::{Files, NARROW_DIR, is_narrow};
 use crate::cdi::{Edits, Mount};
 use crate::inventory::{Device, Kind, Source};
 use crate::measure::Seen;
-use hoist_toolbox::Collect;
 use library::{Failure, Library};
 use watch::Watch;
 
@@ -79,7 +78,7 @@ impl Nvidia {
         let kind = Kind {
             name: KIND.to_owned(),
             source: Source::Nvidia,
-            capabilities: ["gpu", "nvidia"].into_iter().chain(CAPABILITIES).map(str::to_owned).collect_vec(),
+            capabilities: ["gpu", "nvidia"].into_iter().chain(CAPABILITIES).map(str::to_owned).collect(),
             devices,
             missing_files: answer.missing_files,
             ..Kind::default()
@@ -160,7 +159,7 @@ pub fn driver_files() -> Option<DriverFiles> {
     }
     // 32-bit programs are not among those that compute.
     let capabilities: Vec<String> =
-        CAPABILITIES.iter().filter(|name| **name != "compat32").map(|name| (*name).to_owned()).collect_vec();
+        CAPABILITIES.iter().filter(|name| **name != "compat32").map(|name| (*name).to_owned()).collect();
     Some(match Files::find(&version.unwrap_or_default(), None) {
         Ok(files) => DriverFiles { mounts: files.edits(&capabilities).mounts, problem: nodes::make_uvm().err() },
         Err(problem) => DriverFiles { mounts: Vec::new(), problem: Some(problem) },

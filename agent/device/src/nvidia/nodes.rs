@@ -4,7 +4,6 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use hoist_toolbox::{Collect, Order};
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
 use super::library::WSL_NODE;
@@ -20,17 +19,16 @@ pub(super) fn shared(display: bool) -> Vec<DeviceNode> {
     if display {
         paths.push("/dev/nvidia-modeset");
     }
-    paths.into_iter().filter(|path| Path::new(path).exists()).map(DeviceNode::at).collect_vec()
+    paths.into_iter().filter(|path| Path::new(path).exists()).map(DeviceNode::at).collect()
 }
 
 /// Returns the nodes that a GPU needs for graphics.
 pub(crate) fn display(sys: &Path, pci: &str) -> Vec<DeviceNode> {
     let entries = std::fs::read_dir(sys.join("bus/pci/devices").join(pci).join("drm")).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let mut names: Vec<String> =
-        names.filter(|name| name.starts_with("card") || name.starts_with("renderD")).collect_vec();
-    names.order();
-    names.into_iter().map(|name| DeviceNode::at(format!("/dev/dri/{name}"))).collect_vec()
+    let mut names: Vec<String> = names.filter(|name| name.starts_with("card") || name.starts_with("renderD")).collect();
+    names.sort();
+    names.into_iter().map(|name| DeviceNode::at(format!("/dev/dri/{name}"))).collect()
 }
 
 /// Creates the node that CUDA needs. After a boot it is missing until something requests it, as the driver's library

@@ -4,12 +4,12 @@
 //! The driver is only open while a GPU is in use or its state is requested. While a GPU is open, it cannot be reset,
 //! its module cannot be replaced, and a laptop's GPU cannot sleep.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hoist_proto::spec::DeviceFigures;
-use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 
 use super::library::{Driver, Failure, Measure, Session};
 use super::xid::Xids;
@@ -57,10 +57,10 @@ struct Trouble {
 struct State {
     answer: Answer,
     /// Indexed by the names of whole GPUs.
-    troubles: SortedMap<String, Trouble>,
-    measures: SortedMap<u32, Measure>,
+    troubles: BTreeMap<String, Trouble>,
+    measures: BTreeMap<u32, Measure>,
     /// GPUs that were connected to the NVLink switches at some time. What happens later is for their programs to handle.
-    in_fabric: SortedSet<u32>,
+    in_fabric: BTreeSet<u32>,
     xids: Xids,
     listed: Option<Instant>,
     measured: Option<Instant>,
@@ -68,7 +68,7 @@ struct State {
     current: Option<u64>,
     threads: u64,
     /// The GPU for which each thread waits, and since when. Without an index, the thread waits for the driver itself.
-    waiting: SortedMap<u64, (Option<u32>, Instant)>,
+    waiting: BTreeMap<u64, (Option<u32>, Instant)>,
     /// Whether an update of the list is requested.
     list: bool,
     /// Whether a lost GPU answers again, which requires an update of the list.
@@ -203,7 +203,7 @@ impl Watch {
     /// Returns whether all GPUs are suspended to save power; any query would wake them.
     fn all_sleep(&self) -> bool {
         let addresses: Vec<String> =
-            self.0.state().answer.devices.iter().map(|device| device.facts.pci.clone()).collect_vec();
+            self.0.state().answer.devices.iter().map(|device| device.facts.pci.clone()).collect();
         let sleeps = |pci: &String| {
             let status = Path::new("/sys/bus/pci/devices").join(pci).join("power/runtime_status");
             !pci.is_empty() && std::fs::read_to_string(status).is_ok_and(|status| status.trim() == "suspended")
@@ -233,7 +233,7 @@ impl State {
     fn silent(&self, now: Instant, silent: Duration) -> Vec<u32> {
         let waiting = self.waiting.values().filter_map(|(index, since)| Some(((*index)?, now.duration_since(*since))));
         let late = waiting.enumerate().filter(|(place, (_, span))| *span > silent * if *place == 0 { 1 } else { 6 });
-        late.map(|(_, (index, _))| index).collect_vec()
+        late.map(|(_, (index, _))| index).collect()
     }
 
     fn fault(&self, device: &Device, now: Instant, silent: Duration) -> Option<String> {
@@ -260,8 +260,8 @@ impl State {
     }
 
     /// Replaces the list of devices. Missing GPUs stay in it, so that their holders learn about the fault.
-    fn take(&mut self, mut found: Vec<Device>, failed: &SortedMap<u32, String>) {
-        let mut troubles = SortedMap::new();
+    fn take(&mut self, mut found: Vec<Device>, failed: &BTreeMap<u32, String>) {
+        let mut troubles = BTreeMap::new();
         for before in std::mem::take(&mut self.answer.devices) {
             // Parts are also created and removed while their GPU works normally.
             if found.iter().any(|device| owner(device) == owner(&before)) && !troubles.contains_key(owner(&before)) {
@@ -274,10 +274,10 @@ impl State {
             troubles.insert(owner(&before).to_owned(), trouble);
             found.push(before);
         }
-        found.order_by_key(|device| device.index);
+        found.sort_by_key(|device| device.index);
         let is_known = |index: &u32| troubles.values().any(|trouble| trouble.index == Some(*index));
         let unknown = failed.iter().filter(|(index, _)| !is_known(index));
-        self.answer.warnings = unknown.map(|(index, reason)| format!("ignoring GPU {index}: {reason}")).collect_vec();
+        self.answer.warnings = unknown.map(|(index, reason)| format!("ignoring GPU {index}: {reason}")).collect();
         self.answer.devices = found;
         self.troubles = troubles;
     }
@@ -387,7 +387,7 @@ impl Shared {
                 return false;
             }
         };
-        let (mut found, mut failed) = (Vec::new(), SortedMap::new());
+        let (mut found, mut failed) = (Vec::new(), BTreeMap::new());
         for index in 0..count {
             if self.is_waited_for(number, index) {
                 failed.insert(index, format!("it has not answered its driver for {} seconds", self.silent.as_secs()));
@@ -399,7 +399,7 @@ impl Shared {
                 Some(Err(failure)) => drop(failed.insert(index, failure.to_string())),
             }
         }
-        let links: SortedMap<String, _> =
+        let links: BTreeMap<String, _> =
             self.state().answer.devices.iter().map(|one| (one.name.clone(), one.facts.links.clone())).collect();
         if found.iter().all(|device| links.contains_key(&device.name)) {
             found.iter_mut().for_each(|device| device.facts.links.clone_from(&links[&device.name]));
@@ -418,7 +418,7 @@ impl Shared {
 
     /// Measures all GPUs, and collects the errors that have occurred.
     fn measure(&self, number: u64, session: &mut dyn Session) -> bool {
-        let indexes: SortedSet<u32> = self.state().answer.devices.iter().map(|device| device.index).collect();
+        let indexes: BTreeSet<u32> = self.state().answer.devices.iter().map(|device| device.index).collect();
         for index in indexes {
             if self.is_waited_for(number, index) {
                 continue;
@@ -428,7 +428,7 @@ impl Shared {
             let troubles = &state.troubles;
             let was_lost = troubles.values().any(|trouble| trouble.index == Some(index));
             let devices = state.answer.devices.iter().filter(|device| device.index == index).map(owner);
-            let well: Vec<String> = devices.filter(|gpu| !troubles.contains_key(*gpu)).map(str::to_owned).collect_vec();
+            let well: Vec<String> = devices.filter(|gpu| !troubles.contains_key(*gpu)).map(str::to_owned).collect();
             match answer {
                 Ok(measure) => {
                     if measure.in_fabric == Some(true) {

@@ -1,8 +1,9 @@
 //! Errors that the driver reports by a number, the XID, and what they mean for a GPU.
 
-use std::time::{Duration, Instant};
-
-use hoist_toolbox::SortedMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 /// Serious errors of the hardware or the driver, from NVIDIA's catalogue. All others are caused by programs, or were
 /// already handled by the driver.
@@ -81,7 +82,7 @@ impl Recovery {
 /// The serious errors of all GPUs, by their UUIDs.
 #[derive(Debug, Default)]
 pub(crate) struct Xids {
-    grave: SortedMap<String, Error>,
+    grave: BTreeMap<String, Error>,
 }
 
 #[derive(Debug)]

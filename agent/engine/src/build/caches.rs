@@ -8,7 +8,6 @@ use hoist_image::{
     BuildLayer, BuildOptions, BuiltLayer, CacheManifest, Compression, Descriptor, Error, Images, IndexForm, IndexImage,
     LayerArchive, Platform, Reference,
 };
-use hoist_toolbox::Collect;
 
 use super::worker::{digest, engine_error, names};
 
@@ -21,7 +20,7 @@ pub(super) fn options(image: &NewImage) -> Result<BuildOptions, BuildError> {
             let archive = LayerArchive { diff_id: layer.diff_id.clone(), size: layer.archive, files: layer.files };
             BuiltLayer { name: name.clone(), archive }
         })
-        .collect_vec();
+        .collect();
     Ok(BuildOptions {
         base: image.base.as_ref().map(|base| digest(&base.id)).transpose()?,
         layers,
@@ -38,7 +37,7 @@ fn index_images(images: Vec<IndexedImage>) -> Result<Vec<IndexImage>, BuildError
             let options = options(&image)?;
             Ok(IndexImage { platform, config: image.config, options, attestations })
         })
-        .try_collect_vec()
+        .collect()
 }
 
 pub(super) fn index(index: NewIndex) -> Result<(Vec<IndexImage>, Vec<Reference>, IndexForm), BuildError> {
@@ -78,7 +77,7 @@ pub(super) async fn read(
     Ok(found.map(|found| CacheDocument {
         kind: found.config_type,
         config: found.config,
-        layers: found.layers.iter().map(blob).collect_vec(),
+        layers: found.layers.iter().map(blob).collect(),
     }))
 }
 
@@ -113,7 +112,7 @@ pub(super) async fn put_layer(
 }
 
 pub(super) async fn put(images: &Images, to: CachePlace, document: CacheDocument) -> Result<String, BuildError> {
-    let layers = document.layers.iter().map(descriptor).try_collect_vec()?;
+    let layers = document.layers.iter().map(descriptor).collect::<Result<_, _>>()?;
     let manifest = CacheManifest { config_type: document.kind, config: document.config, layers };
     let digest = images.put_cache(&place(to).await?, &manifest).await.map_err(engine_error)?;
     Ok(digest.to_string())

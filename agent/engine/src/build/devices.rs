@@ -9,7 +9,7 @@ use hoist_device::cdi::Edits;
 use hoist_device::{DeviceError, Devices};
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::DeviceRequest;
-use hoist_toolbox::{Collect, blocking};
+use hoist_toolbox::blocking;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -63,12 +63,8 @@ pub(super) async fn take(
         let others = turns.holders.load(Ordering::SeqCst) > 0;
         let (devices, id, request, env) =
             (engine.options.devices.clone(), id.to_string(), request.clone(), env.to_vec());
-        let names: Vec<(String, String)> = engine
-            .registry
-            .all()
-            .iter()
-            .map(|handle| (handle.id.to_string(), handle.record().name.clone()))
-            .collect_vec();
+        let names: Vec<(String, String)> =
+            engine.registry.all().iter().map(|handle| (handle.id.to_string(), handle.record().name.clone())).collect();
         let claim = move || {
             let name = |holder: &str| {
                 let known = names.iter().find(|(id, _)| id == holder);

@@ -11,7 +11,7 @@ use hoist_build::MountSource;
 use hoist_device::cdi::Edits;
 use hoist_image::BuildLayer;
 use hoist_image::unpack::SafeRoot;
-use hoist_toolbox::{Collect, blocking};
+use hoist_toolbox::blocking;
 use rustix::fs::{Mode, OFlags, Timespec, Timestamps};
 use rustix::io::Errno;
 use rustix::mount::{
@@ -130,7 +130,7 @@ impl Mounts {
             ("/etc/hostname", false),
         ];
         let mut wanted: Vec<(String, bool)> =
-            standard.iter().map(|(path, directory)| ((*path).to_owned(), *directory)).collect_vec();
+            standard.iter().map(|(path, directory)| ((*path).to_owned(), *directory)).collect();
         let own = place.request.mounts.iter().map(|mount| &mount.target).zip(self.directories.iter().copied());
         let of_devices = edits.mounts.iter().map(|mount| (&mount.container_path, Path::new(&mount.host_path).is_dir()));
         for (target, directory) in own.chain(of_devices) {
@@ -200,7 +200,7 @@ fn overlay_by_line(
             if more.contains(c) { all + "\\" + &c.to_string() } else { all + &c.to_string() }
         })
     };
-    let layers: Vec<String> = lower.iter().map(|layer| escaped(layer, "\\,:")).collect_vec();
+    let layers: Vec<String> = lower.iter().map(|layer| escaped(layer, "\\,:")).collect();
     let mut line = format!("lowerdir={}", layers.join(":"));
     if let Some((upper, work)) = upper {
         line.push_str(&format!(",upperdir={},workdir={}", escaped(upper, "\\,"), escaped(work, "\\,")));

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use hoist_build::{NetworkChoice, RunRequest};
 use hoist_network::{AttachRequest, ConnectRequest, DnsConfig, Endpoint, files};
 use hoist_proto::spec::{ContainerSpec, NetworkMode};
-use hoist_toolbox::Collect;
 
 use super::run::{Place, hostname};
 use crate::record::DEFAULT_NETWORK;
@@ -39,7 +38,7 @@ pub(super) async fn attach(place: &Place<'_>, spec: &ContainerSpec) -> Result<Ne
         (Namespace::Host, Vec::new())
     } else {
         let networks_wanted = name.map(|network| ConnectRequest { network, ..ConnectRequest::default() });
-        let request = AttachRequest { networks: networks_wanted.into_iter().collect_vec(), ..AttachRequest::default() };
+        let request = AttachRequest { networks: networks_wanted.into_iter().collect(), ..AttachRequest::default() };
         let attached = networks.attach(place.id.as_str(), request).await?;
         (Namespace::Path(attached.sandbox.path), attached.endpoints)
     };
@@ -93,7 +92,7 @@ async fn hosts(place: &Place<'_>, spec: &ContainerSpec, endpoints: &[Endpoint]) 
             let v4 = endpoint.ipv4.map(|(address, _)| IpAddr::V4(address));
             v4.into_iter().chain(endpoint.ipv6.map(|(address, _)| IpAddr::V6(address)))
         })
-        .collect_vec();
+        .collect();
     let ipv6 = endpoints.iter().any(|endpoint| endpoint.ipv6.is_some());
     Ok(files::hosts(hostname(place.request), "", &own, &extra, ipv6))
 }

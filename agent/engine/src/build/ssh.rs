@@ -3,7 +3,6 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::task::{self, InSet};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::AbortHandle;
 
@@ -21,12 +20,12 @@ pub(super) fn forward(socket: &Path, agent: PathBuf, uid: u32, gid: u32, mode: u
     let listener = UnixListener::bind(socket)?;
     std::os::unix::fs::chown(socket, Some(uid), Some(gid))?;
     fs_err::set_permissions(socket, std::fs::Permissions::from_mode(mode))?;
-    let task = task::spawn(async move {
+    let task = tokio::spawn(async move {
         let mut connections = tokio::task::JoinSet::new();
         loop {
             let Ok((mut client, _)) = listener.accept().await else { return };
             let agent = agent.clone();
-            connections.start(async move {
+            connections.spawn(async move {
                 match UnixStream::connect(&agent).await {
                     Ok(mut agent) => drop(tokio::io::copy_bidirectional(&mut client, &mut agent).await),
                     Err(error) => tracing::debug!(%error, "cannot reach an SSH agent"),

@@ -1,5 +1,6 @@
 //! Connects the builder to the engine's images and layers.
 
+use std::collections::BTreeMap;
 use std::io::{BufReader, Read, Seek};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use hoist_image::{
     BuildLayer, Compression, Digest, Error, Images, LayerForm, Phase, Platform, PullEvent, PullOptions, PullPolicy,
     PushOptions, Reference, RemoveOptions, SaveFormat,
 };
-use hoist_toolbox::{Collect, SortedMap, blocking};
+use hoist_toolbox::blocking;
 use tokio_util::sync::CancellationToken;
 
 use super::{caches, devices};
@@ -118,7 +119,7 @@ pub(super) fn names(texts: &[String]) -> Result<Vec<Reference>, BuildError> {
     texts
         .iter()
         .map(|text| Reference::parse(text).map_err(|error| BuildError::Request(format!("tag {text:?}: {error}"))))
-        .try_collect_vec()
+        .collect()
 }
 
 pub(super) fn digest(text: &str) -> Result<hoist_image::Digest, BuildError> {
@@ -178,7 +179,7 @@ impl Worker for BuildWorker {
             diff_id: archive.diff_id,
             archive: archive.size,
             files: archive.files,
-            blobs: SortedMap::new(),
+            blobs: BTreeMap::new(),
         })
     }
 

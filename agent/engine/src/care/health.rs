@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hoist_proto::spec::Healthcheck;
-use hoist_toolbox::{Collect, task::Tracked};
 use tokio::time::Instant;
 
 use crate::container::Handle;
@@ -32,7 +31,7 @@ impl Inner {
         let ran = handle.cell().state.started_at.map(|at| self.options.clock.now().duration_since(at));
         let ran = ran.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default();
         let begin = Instant::now().checked_sub(ran).unwrap_or_else(Instant::now);
-        self.tasks.start(async move {
+        self.tasks.spawn(async move {
             loop {
                 let pause = pause(&check, begin.elapsed(), handle.cell().state.health.as_ref());
                 tokio::select! {
@@ -108,7 +107,7 @@ async fn probe(engine: &Arc<Inner>, handle: &Arc<Handle>, check: &Healthcheck, s
     let command = match check.test.split_first() {
         Some((kind, rest)) if kind == "CMD-SHELL" => {
             let shell = if shell.is_empty() { vec!["/bin/sh".to_owned(), "-c".to_owned()] } else { shell.to_vec() };
-            shell.into_iter().chain([rest.join(" ")]).collect_vec()
+            shell.into_iter().chain([rest.join(" ")]).collect()
         }
         Some((_, rest)) => rest.to_vec(),
         None => Vec::new(),

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use hoist_proto::id::{ContainerId, ExecId};
 use hoist_runtime::launch::TerminalSize;
 use hoist_runtime::supervisor::Streams;
-use hoist_toolbox::task;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -31,7 +30,7 @@ pub(crate) struct Handle {
     /// Held from a change until it is written, so that the disk always has the latest state.
     disk: Mutex<Behind>,
     /// The task that syncs the record of a new container to the disk.
-    settling: tokio::sync::Mutex<Option<task::Blocking<io::Result<()>>>>,
+    settling: tokio::sync::Mutex<Option<tokio::task::JoinHandle<io::Result<()>>>>,
     changed: watch::Sender<u64>,
 }
 
@@ -209,7 +208,7 @@ impl Handle {
     /// Starts syncing the record of a new container, which is already written, to the disk.
     pub(crate) async fn begin_settling(&self) {
         let path = self.record_path();
-        *self.settling.lock().await = Some(task::spawn_blocking(move || settle(&path)));
+        *self.settling.lock().await = Some(tokio::task::spawn_blocking(move || settle(&path)));
     }
 
     /// Waits for what [`begin_settling`](Self::begin_settling) has begun.

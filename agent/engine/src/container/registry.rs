@@ -1,11 +1,10 @@
 //! All containers, by id and by name.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::{Arc, RwLock};
 
 use hoist_proto::id::ContainerId;
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::handle::Handle;
 use crate::record::links;
@@ -20,7 +19,7 @@ pub(crate) struct Registry {
 
 #[derive(Default)]
 struct Maps {
-    by_id: SortedMap<ContainerId, Arc<Handle>>,
+    by_id: BTreeMap<ContainerId, Arc<Handle>>,
     by_name: HashMap<String, ContainerId>,
 }
 
@@ -64,7 +63,7 @@ impl Registry {
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Handle>> {
-        self.read().by_id.values().cloned().collect_vec()
+        self.read().by_id.values().cloned().collect()
     }
 
     /// Reserves a name; generates one if it is empty.
@@ -131,8 +130,7 @@ pub fn friendly_name(id: &ContainerId, is_taken: impl FnOnce(&str) -> bool) -> S
         "girder", "hook", "jack", "jib", "ladder", "lever", "lift", "mast", "pallet", "pillar", "plank", "pulley",
         "ramp", "rope", "sling", "tackle", "tower", "truss", "wheel", "winch",
     ];
-    let digits: Vec<usize> =
-        id.as_str().bytes().map(|b| char::from(b).to_digit(16).unwrap_or(0) as usize).collect_vec();
+    let digits: Vec<usize> = id.as_str().bytes().map(|b| char::from(b).to_digit(16).unwrap_or(0) as usize).collect();
     let pick = |at: usize| digits[at] * 16 + digits[at + 1];
     let name = format!("{}_{}", HOW[pick(0) % 32], WHAT[pick(2) % 32]);
     if is_taken(&name) { format!("{name}_{}", &id.as_str()[4..10]) } else { name }

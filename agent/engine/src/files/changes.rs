@@ -1,7 +1,6 @@
 //! The changes in a container's files, without those that the engine has made.
 
 use hoist_image::{Change, ChangeKind};
-use hoist_toolbox::Collect;
 
 /// Mount points that exist in every container. If the image lacks them, they are created empty; Docker counts them as
 /// part of the image.
@@ -18,7 +17,7 @@ pub(crate) fn own(mut changes: Vec<Change>, of_devices: &[String]) -> Vec<Change
         .iter()
         .filter(|change| is_place(change))
         .filter_map(|change| change.path.rsplit_once('/').map(|(parent, _)| parent.to_owned()))
-        .collect_vec();
+        .collect();
     changes.retain(|change| !is_place(change));
     for parent in parents {
         let below = format!("{parent}/");

@@ -10,7 +10,6 @@ use hoist_image::archive::{ArchiveError, ArchiveOptions, archive};
 use hoist_image::unpack::{UnpackError, UnpackOptions, unpack};
 use hoist_proto::clock::Timestamp;
 use hoist_toolbox::blocking;
-use hoist_toolbox::task;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, fstat, openat2, readlinkat, statat};
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
@@ -153,7 +152,7 @@ fn stream(place: &Place, root: OwnedFd, path: PathBuf, options: ArchiveOptions) 
     let (reader, writer) = tokio::io::duplex(PIPE);
     let name = place.name.clone();
     let bridge = SyncIoBridge::new(writer);
-    task::spawn_blocking(move || match write(root.as_fd(), &path, &options, bridge) {
+    tokio::task::spawn_blocking(move || match write(root.as_fd(), &path, &options, bridge) {
         // The reader has closed the stream and needs no message.
         Ok(()) | Err(ArchiveError::Write(_)) => {}
         Err(error) => tracing::warn!(container = %name, %error, "cannot complete an archive"),

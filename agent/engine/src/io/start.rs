@@ -5,7 +5,6 @@ use std::os::fd::BorrowedFd;
 
 use hoist_proto::spec::Security;
 use hoist_runtime::supervisor::{StartRequest, Zygote};
-use hoist_toolbox::Collect;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Mutex;
 
@@ -15,7 +14,7 @@ use crate::spec::{capabilities, seccomp};
 fn spawn(heir: &[String]) -> io::Result<AsyncFd<Zygote>> {
     let plain = Security::default();
     let filter = capabilities(&plain).and_then(|caps| seccomp(&plain.seccomp, plain.privileged, &caps));
-    crate::io::watched(Zygote::spawn(filter.ok().flatten().into_iter().collect_vec(), heir.to_vec())?)
+    crate::io::watched(Zygote::spawn(filter.ok().flatten().into_iter().collect(), heir.to_vec())?)
 }
 
 /// The starter of supervisors. It uses the zygote, and starts a new one if it has died.

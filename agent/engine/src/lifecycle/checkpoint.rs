@@ -7,7 +7,6 @@ use hoist_runtime::checkpoint::{CheckpointError, Criu, Dump, dump, is_checkpoint
 use hoist_runtime::supervisor::{Reply, Request, RestoreFrom, SPEC_FILE};
 use hoist_toolbox::blocking;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Order};
 
 use crate::container::Handle;
 use crate::inner::Inner;
@@ -123,8 +122,8 @@ impl Inner {
             .map(|entry| entry.file_name().to_string_lossy().into_owned())
             // Skips checkpoints that are still being written: their names begin with a dot.
             .filter(|name| check_name(name).is_ok())
-            .collect_vec();
-        names.order();
+            .collect();
+        names.sort();
         Ok(names)
     }
 

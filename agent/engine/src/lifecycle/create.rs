@@ -1,11 +1,10 @@
 //! Creates containers: their names, snapshots, volumes and records.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, FileContent, NamespaceMode, NetworkMode, RestartPolicy, SeccompChoice};
 use hoist_proto::unit::parse_bytes;
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::{labels, mounts};
 use crate::container::{Handle, write_json};
@@ -158,7 +157,7 @@ impl Inner {
                 NamespaceMode::Container(name) => Some(name.as_str()),
                 _ => None,
             })
-            .collect_vec();
+            .collect();
         if let NetworkMode::Container(name) = &spec.network_mode {
             others.push(name);
         }
@@ -204,7 +203,7 @@ impl Inner {
 }
 
 /// Parses the only supported storage option: the maximum size of a container's own files, in bytes.
-fn storage_size(options: &SortedMap<String, String>) -> Result<Option<u64>> {
+fn storage_size(options: &BTreeMap<String, String>) -> Result<Option<u64>> {
     let refuse = |why: String| Err(EngineError::InvalidParameter(why));
     let mut size = None;
     for (option, value) in options {

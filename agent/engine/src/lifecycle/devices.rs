@@ -6,8 +6,7 @@ use std::sync::Arc;
 use hoist_device::cdi::Edits;
 use hoist_device::{Assigned, Library};
 use hoist_proto::spec::{ContainerSpec, DeviceRequest};
-use hoist_toolbox::task;
-use hoist_toolbox::{Collect, blocking};
+use hoist_toolbox::blocking;
 
 use crate::container::Handle;
 use crate::inner::Inner;
@@ -74,7 +73,7 @@ impl Inner {
         }
         let root = self.options.images.mount(handle.id.as_str(), true).await?;
         let write = move || hoist_device::add_to_loader_cache(&root, &libraries);
-        Ok(task::spawn_blocking(write).await.map_err(|error| EngineError::Internal(error.to_string()))??)
+        Ok(tokio::task::spawn_blocking(write).await.map_err(|error| EngineError::Internal(error.to_string()))??)
     }
 
     /// Returns whether the container requests GPUs as with NVIDIA's own runtime: by the variables of its image.
@@ -94,7 +93,7 @@ impl Inner {
             return;
         }
         let (devices, id) = (self.options.devices.clone(), handle.id.to_string());
-        let _ = task::spawn_blocking(move || devices.restore(&id, &assigned)).await;
+        let _ = tokio::task::spawn_blocking(move || devices.restore(&id, &assigned)).await;
     }
 }
 
@@ -107,7 +106,7 @@ fn places(edits: &Edits, root: &Union) -> Vec<String> {
         let (dir, real) = there?;
         Some(Path::new(&real).join(target.strip_prefix(dir).ok()?).display().to_string())
     };
-    missing.filter_map(place).collect_vec()
+    missing.filter_map(place).collect()
 }
 
 /// Returns whether a container requests devices in any way; most do not, and skip the work.
@@ -138,7 +137,7 @@ fn requests(engine: &Inner, record: &Record, by_runtime: bool) -> Vec<DeviceRequ
         "all" => request.count = Some(-1),
         names => {
             let named = names.split(',').map(str::trim).filter(|name| !name.is_empty());
-            request.device_ids = named.map(str::to_owned).collect_vec();
+            request.device_ids = named.map(str::to_owned).collect();
         }
     }
     requests.push(request);

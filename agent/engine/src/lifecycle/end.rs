@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use hoist_proto::spec::RestartPolicy;
 use hoist_runtime::supervisor::{Exit, Reply, read_exit};
-use hoist_toolbox::task::{self, Tracked};
 
 use crate::Result;
 use crate::container::{Cell, Handle};
@@ -25,7 +24,7 @@ impl Inner {
     pub(crate) fn look_after(self: &Arc<Self>, handle: &Arc<Handle>, channel: Channel) {
         self.check_health(handle);
         let (engine, handle) = (self.clone(), handle.clone());
-        self.tasks.start(async move {
+        self.tasks.spawn(async move {
             let exit = engine.watch(&handle, &channel).await;
             if let Some(exit) = exit
                 && let Err(error) = engine.ended(&handle, exit).await
@@ -60,7 +59,7 @@ impl Inner {
         }
         // The supervisor was killed, or the machine went down. Processes that still run have lost their streams.
         let path = self.cgroup_path(&handle.record());
-        let killed = task::spawn_blocking(move || {
+        let killed = tokio::task::spawn_blocking(move || {
             let cgroup = hoist_runtime::cgroup::Cgroup::open(&hoist_runtime::cgroup::CgroupPath::new(path)?)?;
             cgroup.kill_all(libc::SIGKILL)
         });
@@ -137,7 +136,7 @@ impl Inner {
     pub(crate) fn restart_later(self: &Arc<Self>, handle: &Arc<Handle>, pause: Duration) {
         let (engine, handle) = (self.clone(), handle.clone());
         let care = handle.cell().care.clone();
-        self.tasks.start(async move {
+        self.tasks.spawn(async move {
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = care.cancelled() => return,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind, NamespaceMode, NetworkMode};
-use hoist_toolbox::{Collect, blocking};
+use hoist_toolbox::blocking;
 
 use crate::inner::Inner;
 use crate::model::SelinuxLabels;
@@ -80,7 +80,7 @@ pub(super) async fn apply(
     // In another container's network, the files are that container's too.
     let is_guest = matches!(record.spec.network_mode, NetworkMode::Container(_));
     let sharing = if is_guest { Sharing::All } else { Sharing::Private };
-    let mut paths: Vec<(PathBuf, Sharing)> = names.iter().map(|(_, path)| (path.clone(), sharing)).collect_vec();
+    let mut paths: Vec<(PathBuf, Sharing)> = names.iter().map(|(_, path)| (path.clone(), sharing)).collect();
     // Files that were copied into the stopped container do not have its label yet.
     paths.push((upper.to_owned(), Sharing::Private));
     let mut layers = lower.to_vec();

@@ -1,10 +1,12 @@
 //! A container's mounts: planned once at its creation, prepared at each start.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind, VolumeSpec};
-use hoist_toolbox::{Collect, SortedSet};
 
 use super::run_as::{self, Opened};
 use crate::events::{Actor, Told};
@@ -160,7 +162,7 @@ fn actor(name: &str, more: &[(&str, &str)]) -> Actor {
 /// Unmounts the file systems of volumes once the container has stopped. Returns the events to publish.
 pub(super) fn unmount(engine: &Inner, record: &Record) -> Vec<Told> {
     let mut told = Vec::new();
-    let mut held = SortedSet::new();
+    let mut held = BTreeSet::new();
     for planned in record.mounts.iter().filter(|planned| planned.mount.kind == MountKind::Volume) {
         let name = planned.mount.source.as_deref().unwrap_or_default();
         match engine.options.volumes.unmount(name, record.id.as_str()) {
@@ -227,7 +229,7 @@ pub(super) async fn ready(
             MountKind::Image => {
                 let mut lower = engine.options.images.get(&source).await?.layer_dirs;
                 if let Some(sub) = mount.subpath.as_deref().filter(|sub| !sub.is_empty()) {
-                    lower = lower.iter().filter_map(|dir| hoist_volume::subpath(dir, sub).ok()).collect_vec();
+                    lower = lower.iter().filter_map(|dir| hoist_volume::subpath(dir, sub).ok()).collect();
                     if lower.is_empty() {
                         let why = format!("image {source:?} has no directory {sub:?}");
                         return Err(EngineError::InvalidParameter(why));
@@ -339,5 +341,5 @@ pub(crate) fn points(engine: &Inner, record: &Record) -> Vec<MountPoint> {
             anonymous: *anonymous,
         }
     };
-    record.mounts.iter().map(point).collect_vec()
+    record.mounts.iter().map(point).collect()
 }

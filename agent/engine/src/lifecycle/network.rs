@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use hoist_network::{AttachRequest, ConnectRequest, DnsConfig, Network};
 use hoist_proto::spec::{ContainerSpec, NetworkAttachment, NetworkMode, PortSpec, Protocol};
-use hoist_toolbox::Collect;
 
 use crate::container::Handle;
 use crate::events::Actor;
@@ -22,7 +21,7 @@ pub(super) fn attach_request(record: &Record) -> Result<Option<AttachRequest>> {
         NetworkMode::None => Ok(Some(AttachRequest { dns, ..AttachRequest::default() })),
         NetworkMode::Networks => {
             let mut networks =
-                spec.networks.iter().map(|network| connect_request(record, network)).try_collect_vec()?;
+                spec.networks.iter().map(|network| connect_request(record, network)).collect::<Result<Vec<_>>>()?;
             if networks.is_empty() {
                 let network = NetworkAttachment { network: DEFAULT_NETWORK.into(), ..NetworkAttachment::default() };
                 networks.push(connect_request(record, &network)?);
@@ -101,7 +100,7 @@ impl Inner {
                 network: network.spec.name.clone(),
                 container: handle.id.to_string(),
                 labels: record.effective.labels.clone(),
-                names: request.names.iter().chain(&request.aliases).cloned().collect_vec(),
+                names: request.names.iter().chain(&request.aliases).cloned().collect(),
                 ipv4: request.ipv4,
                 ipv6: request.ipv6,
             };
@@ -118,7 +117,7 @@ impl Inner {
 
     /// Publishes that a container is connected to networks, and remembers them until it ends.
     pub(super) fn tell_connected(&self, handle: &Handle, networks: &[Network]) {
-        let actors: Vec<Actor> = networks.iter().map(|network| actor(handle, network)).collect_vec();
+        let actors: Vec<Actor> = networks.iter().map(|network| actor(handle, network)).collect();
         handle.cell().connected.extend(actors.iter().cloned());
         for actor in actors {
             self.events.publish("network", "connect", actor);
@@ -139,7 +138,7 @@ impl Inner {
             NetworkMode::None => "none",
             NetworkMode::Networks | NetworkMode::Container(_) => return Vec::new(),
         };
-        self.options.networks.inspect(name).await.into_iter().collect_vec()
+        self.options.networks.inspect(name).await.into_iter().collect()
     }
 
     /// Determines the networks of a container that an earlier daemon has started.
@@ -148,7 +147,7 @@ impl Inner {
         for endpoint in self.options.networks.endpoints_of(handle.id.as_str()).await {
             networks.extend(self.options.networks.inspect(&endpoint.network).await);
         }
-        let actors = networks.iter().map(|network| actor(handle, network)).collect_vec();
+        let actors: Vec<Actor> = networks.iter().map(|network| actor(handle, network)).collect();
         handle.cell().connected = actors;
     }
 
@@ -188,7 +187,7 @@ fn exposed(record: &Record) -> Vec<PortSpec> {
                 .any(|port| port.protocol == *kind && (port.container_port.0..=port.container_port.1).contains(number))
         })
         .map(|(number, protocol)| PortSpec { container_port: (number, number), protocol, ..PortSpec::default() })
-        .collect_vec()
+        .collect()
 }
 
 pub(super) fn dns(spec: &ContainerSpec) -> Result<DnsConfig> {
@@ -197,7 +196,7 @@ pub(super) fn dns(spec: &ContainerSpec) -> Result<DnsConfig> {
             .map_err(|_| EngineError::InvalidParameter(format!("{text:?} is not a valid address of a name server")))
     });
     Ok(DnsConfig {
-        servers: servers.try_collect_vec()?,
+        servers: servers.collect::<Result<_>>()?,
         search: spec.dns_search.clone(),
         options: spec.dns_options.clone(),
     })

@@ -9,7 +9,6 @@ use std::time::Duration;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{MountKind, RestartPolicy};
 use hoist_runtime::supervisor::{Reply, Request};
-use hoist_toolbox::Collect;
 
 use super::end::wants_restart;
 use super::start::{remove_cgroup, remove_run_dir};
@@ -55,7 +54,7 @@ pub(crate) async fn recover(engine: &Arc<Inner>) -> Result<()> {
             alive.push((handle.clone(), channel));
         }
     }
-    let live: Vec<String> = alive.iter().map(|(handle, _)| handle.id.to_string()).collect_vec();
+    let live: Vec<String> = alive.iter().map(|(handle, _)| handle.id.to_string()).collect();
     if let Err(error) = engine.options.networks.reconcile(&live).await {
         tracing::warn!(%error, "cannot restore the networks");
     }
@@ -174,7 +173,7 @@ async fn settle(engine: &Arc<Inner>, handle: &Arc<Handle>) -> Result<()> {
 fn leftovers(engine: &Inner, known: &HashSet<ContainerId>, live: &HashSet<String>) {
     let names = |dir: &std::path::Path| -> Vec<ContainerId> {
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-        entries.filter_map(|entry| entry.file_name().to_string_lossy().parse().ok()).collect_vec()
+        entries.filter_map(|entry| entry.file_name().to_string_lossy().parse().ok()).collect()
     };
     let run = engine.options.run_root.join("containers");
     for id in names(&run) {

@@ -10,7 +10,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::RunAs;
-use hoist_toolbox::{Collect, SYSTEM_DIRS, blocking};
+use hoist_toolbox::{SYSTEM_DIRS, blocking};
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
@@ -84,7 +84,7 @@ fn open(path: &Path, create: bool) -> io::Result<OwnedFd> {
 /// afterwards: with the person's real identity, the person could send signals to the daemon.
 fn with_rights_of<T: Send>(run_as: &RunAs, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let in_thread = || {
-        let groups = run_as.groups.iter().map(|group| rustix::process::Gid::from_raw(*group)).collect_vec();
+        let groups: Vec<_> = run_as.groups.iter().map(|group| rustix::process::Gid::from_raw(*group)).collect();
         rustix::thread::set_thread_groups(&groups)?;
         let (uid, gid) = (Uid::from_raw(run_as.uid), Gid::from_raw(run_as.gid));
         setfsgid(gid);

@@ -1,12 +1,11 @@
 //! Stops all containers when the machine shuts down: each gets its stop signal and its grace period, dependents first.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 use hoist_proto::label::{DEPENDS_ON, PROJECT, SERVICE};
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use crate::container::Handle;
 use crate::inner::Inner;
@@ -20,12 +19,12 @@ struct Place {
 }
 
 impl Place {
-    fn of(labels: &SortedMap<String, String>) -> Self {
+    fn of(labels: &BTreeMap<String, String>) -> Self {
         let depends_on = labels.get(DEPENDS_ON).map(String::as_str).unwrap_or_default().split(',');
         let names = depends_on.filter_map(|one| one.split(':').next()).filter(|name| !name.is_empty());
         Self {
             service: labels.get(SERVICE).cloned().unwrap_or_default(),
-            depends_on: names.map(str::to_owned).collect_vec(),
+            depends_on: names.map(str::to_owned).collect(),
         }
     }
 }
@@ -64,16 +63,15 @@ impl Inner {
 
 /// Returns groups of containers that can stop together, as indexes. Those on which no other depends come first.
 fn in_order(places: &[Place]) -> Vec<Vec<usize>> {
-    let mut left: SortedSet<usize> = (0..places.len()).collect();
+    let mut left: BTreeSet<usize> = (0..places.len()).collect();
     let mut groups = Vec::new();
     while !left.is_empty() {
-        let needed: SortedSet<&str> =
-            left.iter().flat_map(|one| &places[*one].depends_on).map(String::as_str).collect();
+        let needed: BTreeSet<&str> = left.iter().flat_map(|one| &places[*one].depends_on).map(String::as_str).collect();
         let mut group: Vec<usize> =
-            left.iter().copied().filter(|one| !needed.contains(places[*one].service.as_str())).collect_vec();
+            left.iter().copied().filter(|one| !needed.contains(places[*one].service.as_str())).collect();
         if group.is_empty() {
             // Labels written by hand may contain a cycle.
-            group = left.iter().copied().collect_vec();
+            group = left.iter().copied().collect();
         }
         for one in &group {
             left.remove(one);
@@ -90,7 +88,7 @@ mod tests {
     #[test]
     fn dependents_end_first() {
         let place = |service: &str, depends_on: &str| {
-            Place::of(&SortedMap::from([(SERVICE.into(), service.into()), (DEPENDS_ON.into(), depends_on.into())]))
+            Place::of(&BTreeMap::from([(SERVICE.into(), service.into()), (DEPENDS_ON.into(), depends_on.into())]))
         };
         let places = [
             place("db", ""),

@@ -10,8 +10,7 @@ use hoist_proto::spec::{ContainerSpec, NamespaceMode, NetworkMode};
 use hoist_runtime::supervisor::{
     OtherRuntime, Reply, RestoreFrom, RootfsSpec, SPEC_FILE, StartRequest, remove_remains,
 };
-use hoist_toolbox::task;
-use hoist_toolbox::{Collect, ids::Ids};
+use hoist_toolbox::ids::Ids;
 use tokio_util::sync::CancellationToken;
 
 use super::{files, labels, mounts, network};
@@ -144,7 +143,7 @@ impl Inner {
         fs_err::create_dir_all(&bundle)?;
         let snapshot = self.options.images.snapshot(handle.id.as_str()).await?;
         snapshot.allow_mount()?;
-        let layers = std::iter::once(snapshot.upper.clone()).chain(snapshot.lower.iter().cloned()).collect_vec();
+        let layers = std::iter::once(snapshot.upper.clone()).chain(snapshot.lower.iter().cloned()).collect();
         let root = Union::new(layers);
         let image = Union::new(snapshot.lower.clone());
         let attach = async {
@@ -225,9 +224,9 @@ impl Inner {
     async fn supervise(&self, handle: &Handle, mut request: StartRequest) -> Result<Started> {
         let (channel, theirs) = Channel::pair()?;
         let waiting = std::mem::take(&mut handle.cell().attached);
-        request.attach = waiting.iter().map(|(_, wants)| *wants).collect_vec();
+        request.attach = waiting.iter().map(|(_, wants)| *wants).collect();
         let fds: Vec<BorrowedFd<'_>> =
-            std::iter::once(theirs.as_fd()).chain(waiting.iter().map(|(fd, _)| fd.as_fd())).collect_vec();
+            std::iter::once(theirs.as_fd()).chain(waiting.iter().map(|(fd, _)| fd.as_fd())).collect();
         self.starter.start(&request, &fds).await?;
         drop((theirs, waiting));
         match channel.hear().await?.map(|received| received.message) {
@@ -262,13 +261,13 @@ impl Inner {
         }
         let unmounted = mounts::unmount(self, record);
         let left = std::mem::take(&mut handle.cell().connected);
-        left.into_iter().map(|actor| ("network", "disconnect", actor)).chain(unmounted).collect_vec()
+        left.into_iter().map(|actor| ("network", "disconnect", actor)).chain(unmounted).collect()
     }
 
     /// Removes the run's cgroup and its directory in the run root.
     pub(super) async fn sweep(&self, handle: &Handle, record: &Record) {
         let cgroup = self.cgroup_path(record);
-        let cgroup = task::spawn_blocking(move || remove_cgroup(&cgroup));
+        let cgroup = tokio::task::spawn_blocking(move || remove_cgroup(&cgroup));
         let shm = handle.run_dir.join("shm");
         if shm.exists() {
             let _ = nix::mount::umount2(&shm, nix::mount::MntFlags::MNT_DETACH);
@@ -288,7 +287,7 @@ impl Inner {
     async fn clean_up_other(&self, handle: &Handle, record: &Record) {
         let Ok(Some(runtime)) = self.other_runtime(record) else { return };
         let (id, run_dir) = (handle.id.to_string(), handle.run_dir.clone());
-        let cleaned = task::spawn_blocking(move || remove_remains(&runtime, &id, &run_dir));
+        let cleaned = tokio::task::spawn_blocking(move || remove_remains(&runtime, &id, &run_dir));
         let _ = cleaned.await;
     }
 

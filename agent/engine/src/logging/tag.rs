@@ -1,7 +1,5 @@
 //! Tags of log lines: text that contains fields such as `{{.Field}}`.
 
-use hoist_toolbox::Collect;
-
 use crate::record::Record;
 use crate::{EngineError, Result};
 
@@ -18,7 +16,7 @@ pub(super) fn check(tag: &str) -> Result<()> {
 /// Returns the tag of a container.
 pub(super) fn expand(tag: &str, record: &Record) -> Result<String> {
     let command: Vec<&str> =
-        record.effective.entrypoint.iter().chain(&record.effective.command).map(String::as_str).collect_vec();
+        record.effective.entrypoint.iter().chain(&record.effective.command).map(String::as_str).collect();
     let image = record.image_id.trim_start_matches("sha256:");
     fill(if tag.is_empty() { DEFAULT } else { tag }, |field| match field {
         "ID" => record.id.short().to_owned(),

@@ -1,9 +1,10 @@
 //! Reads a container's resource usage from its cgroup and its network namespace.
 
+use std::collections::BTreeMap;
+
 use fs_err as fs;
 use hoist_proto::clock::Timestamp;
 use hoist_runtime::cgroup::Cgroup;
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::Result;
 use crate::model::{NetworkStats, Stats};
@@ -15,7 +16,7 @@ pub(crate) fn stats(cgroup: &Cgroup, pid: i32, own_network: bool, now: Timestamp
         // The process may have ended in the meantime.
         interfaces(&fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default())
     } else {
-        SortedMap::new()
+        BTreeMap::new()
     };
     Ok(Stats {
         read: now,
@@ -41,12 +42,12 @@ fn machine_memory(meminfo: &str) -> u64 {
     line.split_whitespace().next().and_then(|word| word.parse::<u64>().ok()).unwrap_or(0) * 1024
 }
 
-fn interfaces(dev: &str) -> SortedMap<String, NetworkStats> {
+fn interfaces(dev: &str) -> BTreeMap<String, NetworkStats> {
     dev.lines()
         .filter_map(|line| {
             let (name, numbers) = line.split_once(':')?;
             let name = name.trim();
-            let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|word| word.parse().ok()).collect_vec();
+            let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|word| word.parse().ok()).collect();
             if name == "lo" || numbers.len() < 12 {
                 return None;
             }

@@ -1,10 +1,9 @@
 //! Lists the processes of a container with the columns of `ps`, read from `/proc` without running `ps`.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use fs_err as fs;
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::model::Top;
 use crate::{EngineError, Result};
@@ -37,7 +36,7 @@ struct Process {
 
 /// Data that the columns need in addition to the process.
 struct Machine {
-    users: SortedMap<u32, String>,
+    users: BTreeMap<u32, String>,
     booted: i64,
     memory: u64,
     now: Timestamp,
@@ -85,13 +84,13 @@ pub(crate) fn top(pids: &[i32], options: &str, now: Timestamp) -> Result<Top> {
         now,
     };
     // A process may end while the list is made.
-    let processes: Vec<Process> = pids.iter().filter_map(|pid| read(*pid)).collect_vec();
+    let processes: Vec<Process> = pids.iter().filter_map(|pid| read(*pid)).collect();
     Ok(Top {
-        titles: columns.iter().map(|(title, _)| (*title).to_owned()).collect_vec(),
+        titles: columns.iter().map(|(title, _)| (*title).to_owned()).collect(),
         processes: processes
             .iter()
-            .map(|process| columns.iter().map(|(_, render)| render(process, &machine)).collect_vec())
-            .collect_vec(),
+            .map(|process| columns.iter().map(|(_, render)| render(process, &machine)).collect())
+            .collect(),
     })
 }
 
@@ -103,7 +102,7 @@ fn columns(options: &str) -> Result<Vec<(&'static str, Render)>> {
             .map(|(_, title, render)| (*title, *render))
             .ok_or_else(|| EngineError::InvalidParameter(format!("top: unknown column {name:?}")))
     };
-    let words: Vec<&str> = options.split_whitespace().collect_vec();
+    let words: Vec<&str> = options.split_whitespace().collect();
     match words.as_slice() {
         [] | ["-ef" | "-fe" | "-eF" | "-e" | "-f" | "ef"] => Ok(vec![
             ("UID", user),
@@ -120,7 +119,7 @@ fn columns(options: &str) -> Result<Vec<(&'static str, Render)>> {
                 .into_iter()
                 .map(by_name)
                 .map(|column| column.map(|(title, render)| (if title == "STIME" { "START" } else { title }, render)))
-                .try_collect_vec()
+                .collect()
         }
         words => {
             let mut wanted = Vec::new();
@@ -165,7 +164,7 @@ fn parse(stat: &str, status: &str, command: &[u8]) -> Option<Process> {
     // The name in parentheses may contain anything, even parentheses.
     let (pid, rest) = stat.split_once(" (")?;
     let (name, rest) = rest.rsplit_once(") ")?;
-    let fields: Vec<&str> = rest.split_whitespace().collect_vec();
+    let fields: Vec<&str> = rest.split_whitespace().collect();
     let number = |index: usize| fields.get(index).and_then(|field| field.parse::<i64>().ok()).unwrap_or(0);
     let kilobytes = |key: &str| -> u64 {
         let line = status.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
@@ -180,7 +179,7 @@ fn parse(stat: &str, status: &str, command: &[u8]) -> Option<Process> {
         .split(|byte| *byte == 0)
         .filter(|word| !word.is_empty())
         .map(|word| String::from_utf8_lossy(word).into_owned())
-        .collect_vec();
+        .collect();
     Some(Process {
         pid: pid.parse().ok()?,
         ppid: number(1) as i32,
@@ -275,7 +274,7 @@ fn clock(seconds: u64, hours_always: bool) -> String {
     }
 }
 
-fn users(passwd: &str) -> SortedMap<u32, String> {
+fn users(passwd: &str) -> BTreeMap<u32, String> {
     passwd
         .lines()
         .rev()

@@ -7,7 +7,6 @@ use hoist_image::ContainerConfig;
 use hoist_proto::id::ContainerId;
 use hoist_proto::signal::Signal;
 use hoist_proto::spec::{ContainerSpec, Healthcheck, NamespaceMode, NetworkMode};
-use hoist_toolbox::{Collect, Order};
 
 use crate::model::Effective;
 use crate::{EngineError, Result};
@@ -58,7 +57,7 @@ pub(crate) fn effective(
             port.push_str("/tcp");
         }
     }
-    exposed_ports.order_by_key(|port| {
+    exposed_ports.sort_by_key(|port| {
         let (number, protocol) = port.split_once('/').unwrap_or((port, ""));
         (number.parse::<u16>().unwrap_or(0), protocol.to_owned())
     });
@@ -109,7 +108,7 @@ fn expand_ports(text: &str) -> Result<Vec<String>> {
     if first == 0 || last < first || !matches!(protocol, "tcp" | "udp" | "sctp") {
         return Err(bad());
     }
-    Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect_vec())
+    Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect())
 }
 
 /// Returns the image's variables followed by the container's own. A later value replaces an earlier one at its
@@ -132,14 +131,14 @@ fn environment(spec: &ContainerSpec, image: &ContainerConfig, hostname: &str) ->
             }
         }
     }
-    env.into_iter().flatten().collect_vec()
+    env.into_iter().flatten().collect()
 }
 
 /// Returns the container's own variables, and those of the image that it does not override.
 fn own(spec: &ContainerSpec, image: &ContainerConfig) -> Vec<String> {
     let name = |line: &str| line.split('=').next().unwrap_or_default().to_owned();
     let theirs = image.env.iter().filter(|line| !spec.env.iter().any(|own| name(own) == name(line)));
-    spec.env.iter().chain(theirs).cloned().collect_vec()
+    spec.env.iter().chain(theirs).cloned().collect()
 }
 
 /// Merges the container's settings over the image's; returns `None` if there is nothing to run.

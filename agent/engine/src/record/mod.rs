@@ -6,15 +6,14 @@ mod links;
 use hoist_proto::clock::Timestamp;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount};
-use hoist_toolbox::DeserializeFields;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::model::{Effective, SelinuxLabels};
 
 pub(crate) use effective::{effective, signal_number, stop_signal};
 pub(crate) use links::{DEFAULT_NETWORK, links};
 
-#[derive(Debug, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub version: u32,
     pub id: ContainerId,
@@ -37,7 +36,7 @@ impl Record {
 }
 
 /// A mount with everything that was determined when the container was created.
-#[derive(Debug, Clone, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PlannedMount {
     /// The mount, whose source is a volume's name, a path on the host or an image's id.

@@ -4,8 +4,6 @@
 //! user. Where only one id exists, such a change has no effect: the entrypoint would find itself to be root again, and go
 //! on for ever. So it is started as that user at once, which these entrypoints allow.
 
-use hoist_toolbox::Collect;
-
 use super::Union;
 use crate::model::Effective;
 
@@ -38,7 +36,7 @@ pub(crate) fn continues_as(root: &Union, effective: &Effective) -> Option<String
         let places: Vec<String> = if word.contains('/') {
             vec![word.clone()]
         } else {
-            path.split(':').map(|dir| format!("{dir}/{word}")).collect_vec()
+            path.split(':').map(|dir| format!("{dir}/{word}")).collect()
         };
         let file = places.iter().find(|path| root.is_file(path))?;
         let text = root.read_start(file, SCRIPT_MAX).ok()??;

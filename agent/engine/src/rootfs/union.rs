@@ -1,12 +1,11 @@
 //! Combines overlay layers to one tree, and finds files in the same way as the kernel's overlayfs.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Component, Path, PathBuf};
 
-use hoist_toolbox::{Collect, SortedSet};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 /// The layers' directories, the topmost first.
@@ -83,13 +82,13 @@ impl Union {
     /// Returns the names in the directory at `path`; none if there is no such directory.
     pub(crate) fn names(&self, path: &str) -> Vec<String> {
         let Some((dir, Entry::Directory)) = self.resolve(Path::new(path)) else { return Vec::new() };
-        let mut names = SortedSet::new();
+        let mut names = BTreeSet::new();
         for layer in &self.layers {
             let there = std::fs::read_dir(layer.join(&dir)).into_iter().flatten().flatten();
             names.extend(there.map(|entry| entry.file_name()));
         }
         names.retain(|name| self.lookup(&dir.join(name)).is_some());
-        names.into_iter().map(|name| name.to_string_lossy().into_owned()).collect_vec()
+        names.into_iter().map(|name| name.to_string_lossy().into_owned()).collect()
     }
 
     /// Returns the path without symbolic links, relative to the root, and the kind of file there.

@@ -2,7 +2,6 @@
 
 use hoist_proto::spec::RunAs;
 use hoist_toolbox::ids::Ids;
-use hoist_toolbox::{Collect, Order};
 
 use super::Union;
 use crate::{EngineError, Result};
@@ -41,11 +40,11 @@ pub(crate) fn resolve_user(root: &Union, text: &str, extra: &[String]) -> Result
 pub(crate) fn person(root: &Union, run_as: &RunAs) -> Result<ResolvedUser> {
     let passwd = root.read("/etc/passwd")?.unwrap_or_default();
     let passwd = String::from_utf8_lossy(&passwd);
-    let mut lines = passwd.lines().map(|line| line.split(':').collect_vec());
+    let mut lines = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>());
     let line = lines.find(|fields| fields.get(2).is_some_and(|uid| *uid == run_as.uid.to_string()));
     let home = line.and_then(|fields| fields.get(5).filter(|home| !home.is_empty()).map(|home| (*home).to_owned()));
     let mut groups = run_as.groups.clone();
-    groups.order();
+    groups.sort();
     groups.dedup();
     groups.retain(|gid| *gid != run_as.gid);
     groups.insert(0, run_as.gid);
@@ -56,7 +55,7 @@ fn lookup(passwd: &str, group: &str, text: &str, extra: &[String]) -> std::resul
     let (user, wanted_group) = text.split_once(':').unwrap_or((text, ""));
     let user = if user.is_empty() { "0" } else { user };
     let number: Option<u32> = user.parse().ok();
-    let line = passwd.lines().map(|line| line.split(':').collect_vec()).find(|fields| {
+    let line = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>()).find(|fields| {
         fields.len() >= 4 && (fields[0] == user || (number.is_some() && fields[2].parse().ok() == number))
     });
     let mut found = ResolvedUser::default();
@@ -72,7 +71,7 @@ fn lookup(passwd: &str, group: &str, text: &str, extra: &[String]) -> std::resul
         (None, None) => return Err(format!("unable to find user {user}: no matching entries in passwd file")),
     }
     let group_number = |wanted: &str| -> std::result::Result<u32, String> {
-        let line = group.lines().map(|line| line.split(':').collect_vec());
+        let line = group.lines().map(|line| line.split(':').collect::<Vec<_>>());
         let named = line.into_iter().find(|fields| fields.len() >= 3 && fields[0] == wanted);
         named
             .and_then(|fields| fields[2].parse().ok())
@@ -82,7 +81,7 @@ fn lookup(passwd: &str, group: &str, text: &str, extra: &[String]) -> std::resul
     if wanted_group.is_empty() {
         // The user's memberships only count if no group was named.
         if let Some(name) = name {
-            for fields in group.lines().map(|line| line.split(':').collect_vec()) {
+            for fields in group.lines().map(|line| line.split(':').collect::<Vec<_>>()) {
                 if fields.len() >= 4
                     && fields[3].split(',').any(|member| member == name)
                     && let Ok(gid) = fields[2].parse()
@@ -97,7 +96,7 @@ fn lookup(passwd: &str, group: &str, text: &str, extra: &[String]) -> std::resul
     for wanted in extra {
         found.groups.push(group_number(wanted)?);
     }
-    found.groups.order();
+    found.groups.sort();
     found.groups.dedup();
     // Include the primary group, so that a process cannot evade a restriction on that group by dropping it.
     found.groups.retain(|gid| *gid != found.gid);

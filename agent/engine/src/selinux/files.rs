@@ -4,7 +4,6 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Collect;
 use rustix::fs::{Dir, FileType, Mode, OFlags, Stat, XattrFlags};
 use rustix::io::Errno;
 
@@ -59,7 +58,7 @@ pub(crate) fn is_system_directory(path: &Path, more: &[&Path]) -> bool {
 fn system(more: &[&Path]) -> Vec<Stat> {
     let home = std::env::var_os("HOME").map(PathBuf::from);
     let paths = SYSTEM.iter().map(Path::new).chain(home.as_deref()).chain(more.iter().copied());
-    paths.filter_map(|path| rustix::fs::stat(path).ok()).collect_vec()
+    paths.filter_map(|path| rustix::fs::stat(path).ok()).collect()
 }
 
 fn is_among(stat: &Stat, others: &[Stat]) -> bool {

@@ -7,10 +7,12 @@ mod context;
 mod files;
 mod policy;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
 
 use hoist_proto::id::ContainerId;
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::model::SelinuxLabels;
 use crate::{EngineError, Result};
@@ -28,7 +30,7 @@ pub(crate) struct Selinux {
     is_active: bool,
     policy: Option<Policy>,
     is_wanted: bool,
-    levels: Mutex<SortedMap<ContainerId, String>>,
+    levels: Mutex<BTreeMap<ContainerId, String>>,
 }
 
 impl Selinux {
@@ -112,7 +114,7 @@ impl Selinux {
         self.policy.as_ref().map_or(file_label, |policy| &policy.read_only).to_owned()
     }
 
-    fn levels(&self) -> MutexGuard<'_, SortedMap<ContainerId, String>> {
+    fn levels(&self) -> MutexGuard<'_, BTreeMap<ContainerId, String>> {
         self.levels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -121,10 +123,10 @@ impl Selinux {
 pub(crate) fn same_as(labels: &SelinuxLabels) -> Vec<String> {
     let Some(Context { user, role, kind, level }) = Context::parse(&labels.process) else { return Vec::new() };
     let parts = [("user", Some(user)), ("role", Some(role)), ("type", Some(kind)), ("level", level)];
-    parts.into_iter().filter_map(|(name, value)| Some(format!("{name}:{}", value?))).collect_vec()
+    parts.into_iter().filter_map(|(name, value)| Some(format!("{name}:{}", value?))).collect()
 }
 
-fn reserve(levels: &mut SortedMap<ContainerId, String>, id: &ContainerId, labels: &SelinuxLabels) {
+fn reserve(levels: &mut BTreeMap<ContainerId, String>, id: &ContainerId, labels: &SelinuxLabels) {
     let level = Context::parse(&labels.process).and_then(|context| context.level);
     if let Some((_, categories)) = level.and_then(|level| level.split_once(':')) {
         levels.insert(id.clone(), categories.to_owned());
@@ -133,7 +135,7 @@ fn reserve(levels: &mut SortedMap<ContainerId, String>, id: &ContainerId, labels
 
 /// Returns two categories that no container has. The search starts at a place that the random id decides, so that a new
 /// container is unlikely to get access to files that a removed one has left.
-fn free_categories(id: &ContainerId, taken: &SortedMap<ContainerId, String>) -> String {
+fn free_categories(id: &ContainerId, taken: &BTreeMap<ContainerId, String>) -> String {
     let start = u32::from_str_radix(&id.as_str()[..5], 16).unwrap_or_default();
     let pairs = (start..start + CATEGORIES * CATEGORIES).map(|at| (at / CATEGORIES % CATEGORIES, at % CATEGORIES));
     pairs
@@ -221,7 +223,7 @@ mod tests {
     fn no_two_containers_get_the_same_categories() {
         // One search starts just before the categories of unconfined containers; the other has to wrap around.
         let ids = ["ffbfc", "ffffc"].map(|start| format!("{start:0<64}").parse::<ContainerId>().unwrap());
-        let mut taken = SortedMap::new();
+        let mut taken = BTreeMap::new();
         for id in ids.iter().cycle().take(20) {
             let pair = free_categories(id, &taken);
             assert!(pair != UNCONFINED && !taken.values().any(|other| *other == pair), "{pair}");

@@ -1,7 +1,6 @@
 //! Determines a container's capabilities.
 
 use hoist_proto::spec::Security;
-use hoist_toolbox::Collect;
 use oci_spec::runtime::Capability;
 
 use crate::{EngineError, Result};
@@ -41,7 +40,7 @@ pub(super) fn bounding(security: &Security) -> Result<Vec<Capability>> {
             add.some.contains(one) || (DEFAULT.contains(one) && !drop.some.contains(one))
         }
     };
-    Ok(hoist_runtime::capabilities().filter(kept).collect_vec())
+    Ok(hoist_runtime::capabilities().filter(kept).collect())
 }
 
 /// The capabilities that a list names.

@@ -4,7 +4,6 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
 use hoist_proto::spec::{ContainerSpec, DeviceMapping};
-use hoist_toolbox::Collect;
 use oci_spec::runtime::{LinuxDevice, LinuxDeviceCgroup, LinuxDeviceType};
 
 use crate::{EngineError, Result};
@@ -139,7 +138,7 @@ fn allow(kind: LinuxDeviceType, major: Option<i64>, minor: Option<i64>, access: 
 /// Parses a rule such as `c 1:* rwm`.
 fn parse_rule(text: &str) -> Result<LinuxDeviceCgroup> {
     let bad = || EngineError::InvalidParameter(format!("invalid device cgroup rule format: {text:?}"));
-    let words: Vec<&str> = text.split_whitespace().collect_vec();
+    let words: Vec<&str> = text.split_whitespace().collect();
     let [kind, numbers, access] = words[..] else { return Err(bad()) };
     let (major, minor) = numbers.split_once(':').ok_or_else(bad)?;
     let number = |text: &str| if text == "*" { Ok(None) } else { text.parse::<i64>().map(Some).map_err(|_| bad()) };

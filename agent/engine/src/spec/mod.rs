@@ -7,12 +7,11 @@ mod mounts;
 mod process;
 mod resources;
 
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
 use hoist_device::cdi::{self, Edits};
 use hoist_proto::spec::{NamespaceMode, SeccompChoice};
 use hoist_runtime::seccomp::{docker_default, from_docker, native_arch};
-use hoist_toolbox::{Collect, SortedMap};
 use oci_spec::runtime::{Capability, Linux, LinuxNamespace, LinuxNamespaceType, LinuxSeccomp, Root, Spec};
 
 pub(crate) use devices::{Device, all_host_devices, find_devices};
@@ -86,7 +85,7 @@ pub(crate) fn build(input: &Input<'_>) -> Result<Spec> {
     let security = &spec.security;
     let caps = caps::bounding(security)?;
     let first = process(&ProcessInput {
-        args: record.effective.entrypoint.iter().chain(&record.effective.command).cloned().collect_vec(),
+        args: record.effective.entrypoint.iter().chain(&record.effective.command).cloned().collect(),
         env: with_home(&record.effective.env, input.user),
         cwd: &record.effective.working_dir,
         tty: spec.tty,
@@ -101,7 +100,7 @@ pub(crate) fn build(input: &Input<'_>) -> Result<Spec> {
     let paths = |own: &Option<Vec<String>>, default: &[&str]| match own {
         Some(own) => own.clone(),
         None if unmasked => Vec::new(),
-        None => default.iter().map(|path| (*path).to_owned()).collect_vec(),
+        None => default.iter().map(|path| (*path).to_owned()).collect(),
     };
     let mut sysctls = spec.sysctls.clone();
     check_sysctls(&sysctls, &input.namespaces)?;
@@ -121,7 +120,7 @@ pub(crate) fn build(input: &Input<'_>) -> Result<Spec> {
         .set_cgroups_path(Some(format!("/{}", input.cgroup).into()))
         .set_resources(Some(resources(spec, &input.blocks, &input.devices)?))
         .set_namespaces(Some(namespaces(input)))
-        .set_devices(Some(input.devices.iter().map(|device| device.node.clone()).collect_vec()))
+        .set_devices(Some(input.devices.iter().map(|device| device.node.clone()).collect()))
         .set_masked_paths(Some(paths(&security.masked_paths, &MASKED)))
         .set_readonly_paths(Some(paths(&security.readonly_paths, &READ_ONLY)))
         .set_rootfs_propagation(mounts::root_propagation(input).map(str::to_owned))
@@ -182,7 +181,7 @@ fn namespaces(input: &Input<'_>) -> Vec<LinuxNamespace> {
 }
 
 /// Accepts only settings of the container's own namespaces; others would change the host.
-fn check_sysctls(sysctls: &SortedMap<String, String>, namespaces: &NamespacePaths) -> Result<()> {
+fn check_sysctls(sysctls: &BTreeMap<String, String>, namespaces: &NamespacePaths) -> Result<()> {
     const IPC: [&str; 10] = [
         "kernel.msgmax",
         "kernel.msgmnb",

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::{NamespaceMode, NetworkMode};
 use hoist_toolbox::ids::{Ids, highest_group};
-use hoist_toolbox::{Collect, Order};
 use oci_spec::runtime::Mount;
 
 use super::{Input, Namespace};
@@ -54,11 +53,11 @@ pub(crate) fn check_propagation(word: &str) -> Result<()> {
 pub(super) fn all(input: &Input<'_>) -> Vec<Mount> {
     let mut list = kernel(input);
     // A user's mount at the same place replaces a default one.
-    let targets: Vec<String> = input.mounts.iter().map(|mount| clean(target(mount))).collect_vec();
+    let targets: Vec<String> = input.mounts.iter().map(|mount| clean(target(mount))).collect();
     let is_free = |place: &Path| !targets.iter().any(|target| Path::new(target) == place);
     list.retain(|mount| is_free(mount.destination()));
-    let mut own: Vec<&ReadyMount> = input.mounts.iter().collect_vec();
-    own.order_by_key(|mount| clean(target(mount)).matches('/').count());
+    let mut own: Vec<&ReadyMount> = input.mounts.iter().collect();
+    own.sort_by_key(|mount| clean(target(mount)).matches('/').count());
     list.extend(own.into_iter().map(ready));
     let access = if input.record.spec.read_only { "ro" } else { "rw" };
     for (place, source) in input.files.iter().filter(|(place, _)| is_free(Path::new(place))) {
@@ -78,14 +77,14 @@ fn mount(
         .set_destination(destination.into())
         .set_typ(Some(kind.to_owned()))
         .set_source(Some(source.into()))
-        .set_options(Some(options.into_iter().map(Into::into).collect_vec()));
+        .set_options(Some(options.into_iter().map(Into::into).collect()));
     mount
 }
 
 /// Moves the mounts of files that were opened for a person to the end. All others, and the files that the runtime creates
 /// for them, then cannot end up in a directory of the host.
 pub(super) fn put_opened_last(list: &mut [Mount]) {
-    list.order_by_key(|mount| mount.source().as_ref().is_some_and(|source| source.starts_with("/proc/")));
+    list.sort_by_key(|mount| mount.source().as_ref().is_some_and(|source| source.starts_with("/proc/")));
 }
 
 fn target(mount: &ReadyMount) -> &str {
@@ -126,7 +125,7 @@ fn ready(one: &ReadyMount) -> Mount {
             mount(target, "tmpfs", "tmpfs", options.iter().filter(|option| !Ids::is_one() || !is_owner(option)))
         }
         ReadyMount::Overlay { lower, target } => {
-            let dirs = lower.iter().map(|dir| dir.display().to_string()).collect_vec();
+            let dirs: Vec<_> = lower.iter().map(|dir| dir.display().to_string()).collect();
             mount(target, "overlay", "overlay", ["ro".to_owned(), format!("lowerdir={}", dirs.join(":"))])
         }
     }

@@ -1,7 +1,6 @@
 //! Builds the description of a container's process: its first one or an exec.
 
 use hoist_proto::spec::{ContainerSpec, Ulimit};
-use hoist_toolbox::Collect;
 use oci_spec::runtime::{
     Capabilities, Capability, LinuxCapabilities, PosixRlimit, PosixRlimitBuilder, PosixRlimitType, Process, User,
 };
@@ -46,7 +45,7 @@ pub(crate) fn process(input: &ProcessInput<'_>) -> Result<Process> {
         .set_env(Some(input.env.clone()))
         .set_cwd(input.cwd.into())
         .set_capabilities(Some(capabilities))
-        .set_rlimits(Some(spec.ulimits.iter().map(rlimit).try_collect_vec()?))
+        .set_rlimits(Some(spec.ulimits.iter().map(rlimit).collect::<Result<_>>()?))
         .set_no_new_privileges(Some(spec.security.no_new_privileges))
         .set_apparmor_profile(apparmor.map(Into::into))
         .set_selinux_label(Some(input.selinux.to_owned()).filter(|label| !label.is_empty()))

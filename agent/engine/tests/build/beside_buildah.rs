@@ -4,12 +4,12 @@
 //! If buildah of Debian 12 does not support a feature, it builds a longer Dockerfile that has the same effect. Remote
 //! sources (URLs, repositories, their checksums) need servers and have separate tests.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 use std::process::Command;
 
 use hoist_build::*;
-use hoist_toolbox::SortedMap;
 use serde_json::Value;
 
 use crate::support::*;
@@ -95,9 +95,9 @@ const ALIKE: [(&str, &str); 4] = [
 ];
 
 /// Describes every entry in an archive of a file tree.
-fn tree(archive: impl Read) -> SortedMap<String, String> {
+fn tree(archive: impl Read) -> BTreeMap<String, String> {
     let mut archive = tar::Archive::new(archive);
-    let mut tree = SortedMap::new();
+    let mut tree = BTreeMap::new();
     for entry in archive.entries().unwrap() {
         let mut entry = entry.unwrap();
         let path = entry.path().unwrap().to_string_lossy().trim_start_matches("./").trim_matches('/').to_owned();
@@ -120,7 +120,7 @@ fn tree(archive: impl Read) -> SortedMap<String, String> {
 }
 
 /// Returns the image's settings for running it, without the empty ones.
-fn how_it_is_run(config: &Value) -> SortedMap<String, Value> {
+fn how_it_is_run(config: &Value) -> BTreeMap<String, Value> {
     let same = [
         "Env",
         "Cmd",
@@ -135,7 +135,7 @@ fn how_it_is_run(config: &Value) -> SortedMap<String, Value> {
         "Shell",
         "OnBuild",
     ];
-    let mut all = SortedMap::new();
+    let mut all = BTreeMap::new();
     for key in same {
         let value = match &config[key] {
             Value::Object(map) if map.is_empty() => continue,
@@ -162,7 +162,7 @@ fn buildah(root: &Path, args: &[&str]) -> String {
 }
 
 /// Builds a Dockerfile with buildah.
-fn theirs(root: &Path, text: &str) -> (SortedMap<String, String>, SortedMap<String, Value>) {
+fn theirs(root: &Path, text: &str) -> (BTreeMap<String, String>, BTreeMap<String, Value>) {
     std::fs::write(root.join("File"), text.replace("BASE", "localhost/base")).unwrap();
     let mut args = vec!["build", "--pull-never", "--isolation", "chroot", "--format", "docker"];
     args.extend([

@@ -1,7 +1,8 @@
 //! Typical Dockerfiles, with every instruction and every flag.
 
+use std::collections::BTreeMap;
+
 use hoist_build::*;
-use hoist_toolbox::SortedMap;
 
 use crate::support::*;
 use crate::{build, context, request, try_out};
@@ -202,7 +203,7 @@ pub fn instructions_of_the_configuration() {
         let engine = m.engine().await;
         let dir = context(m.root(), &[("x", "")]);
         let mut wanted = request(CONFIGURATION, &dir);
-        wanted.args = SortedMap::from([("GIVEN".into(), "yes".into()), ("STRAY".into(), "x".into())]);
+        wanted.args = BTreeMap::from([("GIVEN".into(), "yes".into()), ("STRAY".into(), "x".into())]);
         wanted.labels.insert("from.request".into(), "1".into());
         wanted.tags = vec!["config".into()];
         let built = build(&engine, wanted).await;

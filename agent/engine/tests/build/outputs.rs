@@ -1,7 +1,8 @@
 //! The outputs of builds, and their contents.
 
+use std::collections::BTreeMap;
+
 use hoist_build::*;
-use hoist_toolbox::SortedMap;
 
 use crate::support::*;
 use crate::{build, context, request};
@@ -53,7 +54,7 @@ pub fn results_go_where_they_are_asked() {
         engine.images().load(archive, Vec::new(), std::sync::Arc::new(())).await.unwrap();
         assert_eq!(engine.images().get("out:1").await.unwrap().config.history.len(), 2);
         let mut unknown = request(&file, &dir);
-        unknown.cache_to.push(CacheLocation { kind: "gha".into(), options: SortedMap::new() });
+        unknown.cache_to.push(CacheLocation { kind: "gha".into(), options: BTreeMap::new() });
         assert!(build(&engine, unknown).await.error().contains("gha"));
         engine.close().await;
     });

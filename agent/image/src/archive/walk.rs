@@ -7,7 +7,6 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use hoist_toolbox::Order;
 use hoist_toolbox::ids::{Ids, NotedOwner, OWN_ATTRIBUTES, opaque_attribute};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
@@ -332,7 +331,7 @@ fn level(dir: OwnedFd, name: Vec<u8>) -> Result<Level, ArchiveError> {
         }
     }
     // Names are taken from the end, so that the archive is sorted by name, whatever the file system's order is.
-    left.order_by(|a, b| b.cmp(a));
+    left.sort_by(|a, b| b.cmp(a));
     Ok(Level { dir, name, left })
 }
 

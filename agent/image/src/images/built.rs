@@ -1,6 +1,7 @@
 //! Layers that a build creates as directories, and images made of them. The archive of such a layer is created when it
 //! is needed (for a push or a save), its digest when the layer becomes part of an image.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use hoist_oci::{Algorithm, Descriptor, Digest, Hasher, ImageConfig, ImageId, Manifest, media_type};
-use hoist_toolbox::{Collect, SortedMap, json};
+use hoist_toolbox::json;
 
 use super::export::archive_error;
 use super::layers::Wanted;
@@ -91,7 +92,7 @@ pub struct BuildOptions {
     /// Whether to use OCI's media types instead of Docker's.
     pub oci: bool,
     /// Annotations of the manifest.
-    pub annotations: SortedMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// A lock that prevents an image's layers from being removed while it exists.
@@ -120,7 +121,7 @@ impl Images {
     /// Merges several layers, oldest first, into a single one.
     #[hoist_toolbox::boxed]
     pub async fn join_build_layers(&self, names: Vec<String>) -> Result<BuildLayer, Error> {
-        let paths: Vec<PathBuf> = names.iter().map(|name| self.inner.dirs.layer(name)).collect_vec();
+        let paths: Vec<PathBuf> = names.iter().map(|name| self.inner.dirs.layer(name)).collect();
         let joined = self.new_build_layer(None).await?;
         blocking(move || {
             let into = joined.path();
@@ -180,7 +181,7 @@ impl Images {
         let _no_collection = self.inner.collecting.read().await;
         let state = self.inner.state.view();
         let record = state.images.get(image).ok_or_else(|| Error::NotFound(image.to_string()))?;
-        Ok(Hold { _pins: record.chain.iter().map(|chain| self.inner.pins.pin(chain)).collect_vec() })
+        Ok(Hold { _pins: record.chain.iter().map(|chain| self.inner.pins.pin(chain)).collect() })
     }
 
     /// Returns a detached mount of directories on top of each other, the topmost first. With `upper` (and a work
@@ -233,14 +234,14 @@ impl Images {
             blob: Descriptor::new(archive_type, layer.archive.diff_id.clone(), layer.archive.size),
             diff_id: layer.archive.diff_id.clone(),
         }));
-        let diff_ids: Vec<Digest> = wanted.iter().map(|layer| layer.diff_id.clone()).collect_vec();
+        let diff_ids: Vec<Digest> = wanted.iter().map(|layer| layer.diff_id.clone()).collect();
         if parsed.rootfs.diff_ids != diff_ids {
             return Err(Error::invalid("the configuration of a new image", "names other layers than the image has"));
         }
         let chain = chain_ids(&diff_ids);
         let _pins: Vec<Pin> = {
             let _no_collection = self.inner.collecting.read().await;
-            chain.iter().map(|id| self.inner.pins.pin(id)).collect_vec()
+            chain.iter().map(|id| self.inner.pins.pin(id)).collect()
         };
         for (at, layer) in options.layers.iter().enumerate() {
             let at = first + at;
@@ -250,7 +251,7 @@ impl Images {
             schema_version: 2,
             media_type: Some(manifest_type.into()),
             config: Descriptor::new(config_type, Digest::of(config), config.len() as u64),
-            layers: wanted.iter().map(|layer| layer.blob.clone()).collect_vec(),
+            layers: wanted.iter().map(|layer| layer.blob.clone()).collect(),
             annotations: options.annotations,
         };
         let mut names = options.names.iter();

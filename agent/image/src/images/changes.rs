@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
 
-use hoist_toolbox::Order;
 use hoist_toolbox::ids::opaque_attribute;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
@@ -31,7 +30,7 @@ impl Images {
                 .map_err(|e| Error::io("open", &upper, e.into()))?;
             let mut changes = Vec::new();
             compare(own, below, &mut changes).map_err(|e| Error::io("compare", &upper, e.into()))?;
-            changes.order_by(|a, b| a.path.cmp(&b.path));
+            changes.sort_by(|a, b| a.path.cmp(&b.path));
             Ok(changes)
         })
         .await

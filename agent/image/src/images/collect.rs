@@ -1,9 +1,8 @@
 //! Garbage collection: removes what no image, container or running operation refers to.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use hoist_oci::Digest;
-use hoist_toolbox::SortedSet;
 
 use super::{Images, blocking};
 use crate::error::Error;
@@ -42,7 +41,7 @@ impl Images {
             .state
             .update(|state| {
                 state.distrust(epoch, |dir| present.contains(dir), |digest| blobs.size(digest).is_some());
-                let mut needed: SortedSet<Digest> =
+                let mut needed: BTreeSet<Digest> =
                     state.images.values().flat_map(|i| i.chain.iter().cloned()).collect();
                 needed.extend(state.indexes.values().flat_map(|i| &i.members).flat_map(|m| m.chain.iter().cloned()));
                 for (chain, layer) in &state.layers {

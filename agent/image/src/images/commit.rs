@@ -1,5 +1,6 @@
 //! Creates images: from a container, from an archive of a file tree, and the built-in one.
 
+use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -8,7 +9,6 @@ use fs_err as fs;
 use hoist_oci::{
     ContainerConfig, Descriptor, Digest, History, ImageConfig, ImageId, Manifest, Platform, RootFs, media_type,
 };
-use hoist_toolbox::{Collect, SortedMap};
 use jiff::Timestamp;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
@@ -112,7 +112,7 @@ impl Images {
         layers.push(new);
         image.created = Some(now.clone());
         image.author = options.author.clone().unwrap_or_default();
-        image.rootfs.diff_ids = layers.iter().map(|l| l.diff_id.clone()).collect_vec();
+        image.rootfs.diff_ids = layers.iter().map(|l| l.diff_id.clone()).collect();
         image.history.push(History {
             created: Some(now),
             created_by: ran,
@@ -184,11 +184,11 @@ impl Images {
             schema_version: 2,
             media_type: Some(media_type::DOCKER_MANIFEST.into()),
             config: Descriptor::new(media_type::DOCKER_CONFIG, id.clone(), config_bytes.len() as u64),
-            layers: layers.iter().map(|l| l.blob.clone()).collect_vec(),
-            annotations: SortedMap::new(),
+            layers: layers.iter().map(|l| l.blob.clone()).collect(),
+            annotations: BTreeMap::new(),
         };
         let wanted: Vec<Wanted> =
-            layers.iter().map(|l| Wanted { blob: l.blob.clone(), diff_id: l.diff_id.clone() }).collect_vec();
+            layers.iter().map(|l| Wanted { blob: l.blob.clone(), diff_id: l.diff_id.clone() }).collect();
         self.add_image(&manifest, &config_bytes, &wanted, name, parent).await
     }
 

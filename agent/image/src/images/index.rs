@@ -4,8 +4,9 @@
 //! is stored under the name, with everything that a push must send. Its layers are compressed when it is created, so
 //! that its digest is final.
 
+use std::collections::BTreeMap;
+
 use hoist_oci::{Attestation, Descriptor, Digest, ImageId, Index, LayerForm, Platform, media_type};
-use hoist_toolbox::{Collect, SortedMap};
 use serde_json::{Value, json};
 use tokio::io::AsyncWrite;
 
@@ -40,7 +41,7 @@ pub struct IndexForm {
     /// The compression of its images' layers.
     pub layers: LayerForm,
     /// Annotations of the index itself.
-    pub annotations: SortedMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// An index of which all blobs exist here.
@@ -89,15 +90,12 @@ impl Images {
             chain: member.chain.clone(),
         });
         let extra = prepared.extra.iter().map(|(descriptor, _)| descriptor).chain(&prepared.own_layers).cloned();
-        let found = FoundIndex {
-            descriptor: prepared.descriptor.clone(),
-            members: members.collect_vec(),
-            extra: extra.collect_vec(),
-        };
+        let found =
+            FoundIndex { descriptor: prepared.descriptor.clone(), members: members.collect(), extra: extra.collect() };
         let id = self.record_index(found, names).await?;
         if names.is_empty() {
             // The others have no name under which they could be used.
-            let others: Vec<ImageId> = loose(&prepared).filter(|other| **other != id).cloned().collect_vec();
+            let others: Vec<ImageId> = loose(&prepared).filter(|other| **other != id).cloned().collect();
             self.forget_nameless(&others).await?;
         }
         drop(prepared.pins);
@@ -156,7 +154,7 @@ impl Images {
     ) -> Result<(ImageId, Digest), Error> {
         let prepared = self.prepare_index(images, names, form).await?;
         let written = self.write_index(&prepared, names, writer).await;
-        let unneeded: Vec<ImageId> = loose(&prepared).cloned().collect_vec();
+        let unneeded: Vec<ImageId> = loose(&prepared).cloned().collect();
         self.forget_nameless(&unneeded).await?;
         let first = prepared.members.first().map(|member| member.id.clone());
         let digest = prepared.descriptor.digest.clone();
@@ -171,7 +169,7 @@ impl Images {
             .state
             .update(|state| {
                 // An image with a name, or one that belongs to another index, is in use.
-                let further: Vec<ImageId> = state.further().into_iter().cloned().collect_vec();
+                let further: Vec<ImageId> = state.further().into_iter().cloned().collect();
                 state.images.retain(|id, image| {
                     !unneeded.contains(id)
                         || !image.names.is_empty()
@@ -274,7 +272,7 @@ fn attest(
             let path = path.strip_suffix(&format!(":{tag}")).unwrap_or(&path).to_owned();
             json!({ "name": format!("pkg:docker/{path}@{tag}?platform={place}"), "digest": hash })
         };
-        names.iter().map(package).collect_vec()
+        names.iter().map(package).collect()
     };
     let mut layers = Vec::new();
     for Attestation { predicate_type, predicate } in attestations {
@@ -290,7 +288,7 @@ fn attest(
         extra.push((layer.clone(), bytes));
         layers.push(layer);
     }
-    let diff_ids: Vec<String> = layers.iter().map(|layer| layer.digest.to_string()).collect_vec();
+    let diff_ids: Vec<String> = layers.iter().map(|layer| layer.digest.to_string()).collect();
     let config = json_bytes(&json!({
         "architecture": "unknown", "os": "unknown", "config": {},
         "rootfs": { "type": "layers", "diff_ids": diff_ids },
@@ -302,7 +300,7 @@ fn attest(
         media_type: Some(media_type::OCI_MANIFEST.into()),
         config: descriptor,
         layers,
-        annotations: SortedMap::new(),
+        annotations: BTreeMap::new(),
     })?;
     let mut entry = Descriptor::new(media_type::OCI_MANIFEST, Digest::of(&bytes), bytes.len() as u64);
     extra.push((entry.clone(), bytes));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hoist_oci::ContainerConfig;
 use hoist_proto::spec::Healthcheck;
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 
 use crate::error::Error;
 
@@ -48,7 +48,7 @@ pub(super) fn apply(config: &mut ContainerConfig, line: &str) -> Result<(), Erro
         }
         "USER" => config.user = rest.to_owned(),
         "VOLUME" => {
-            let volumes = json_list(rest).unwrap_or_else(|| rest.split_whitespace().map(str::to_owned).collect_vec());
+            let volumes = json_list(rest).unwrap_or_else(|| rest.split_whitespace().map(str::to_owned).collect());
             for volume in volumes {
                 if volume.is_empty() {
                     return Err(fail("a volume needs a path"));
@@ -95,7 +95,7 @@ fn command(config: &ContainerConfig, text: &str) -> Vec<String> {
     json_list(text).unwrap_or_else(|| {
         let shell =
             if config.shell.is_empty() { vec!["/bin/sh".to_owned(), "-c".to_owned()] } else { config.shell.clone() };
-        shell.into_iter().chain([text.to_owned()]).collect_vec()
+        shell.into_iter().chain([text.to_owned()]).collect()
     })
 }
 
@@ -130,7 +130,7 @@ fn pairs(text: &str, env: &[String]) -> Result<Vec<(String, String)>, String> {
             Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
             _ => Err(format!("{word:?} is not of the form key=value")),
         })
-        .try_collect_vec()
+        .collect()
 }
 
 /// Replaces `$NAME`, `${NAME}`, `${NAME:-default}` and `${NAME:+instead}` in a text.
@@ -216,12 +216,11 @@ fn healthcheck(config: &ContainerConfig, text: &str) -> Result<Healthcheck, Stri
         "NONE" if argument.is_empty() => check.test = vec!["NONE".into()],
         "CMD" if !argument.is_empty() => {
             check.test = match json_list(argument) {
-                Some(list) => std::iter::once("CMD".to_owned()).chain(list).collect_vec(),
+                Some(list) => std::iter::once("CMD".to_owned()).chain(list).collect(),
                 None if config.shell.is_empty() => vec!["CMD-SHELL".into(), argument.into()],
-                None => std::iter::once("CMD".to_owned())
-                    .chain(config.shell.clone())
-                    .chain([argument.to_owned()])
-                    .collect_vec(),
+                None => {
+                    std::iter::once("CMD".to_owned()).chain(config.shell.clone()).chain([argument.to_owned()]).collect()
+                }
             };
         }
         _ => return Err("it needs CMD and a command, or NONE".into()),

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hoist_oci::{Descriptor, Digest};
-use hoist_toolbox::{Collect, task::InSet};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -53,11 +52,11 @@ impl Images {
         repository: Option<&Arc<Repository>>,
         progress: &Arc<dyn Progress>,
     ) -> Result<Held, Error> {
-        let diff_ids: Vec<Digest> = wanted.iter().map(|w| w.diff_id.clone()).collect_vec();
+        let diff_ids: Vec<Digest> = wanted.iter().map(|w| w.diff_id.clone()).collect();
         let chain = chain_ids(&diff_ids);
         let pins = {
             let _no_collection = self.inner.collecting.read().await;
-            chain.iter().chain(wanted.iter().map(|w| &w.blob.digest)).map(|d| self.inner.pins.pin(d)).collect_vec()
+            chain.iter().chain(wanted.iter().map(|w| &w.blob.digest)).map(|d| self.inner.pins.pin(d)).collect()
         };
         let mut tasks = JoinSet::new();
         let mut below: Option<watch::Receiver<bool>> = None;
@@ -73,7 +72,7 @@ impl Images {
                 below: below.replace(next),
                 ready,
             };
-            tasks.start(task.run());
+            tasks.spawn(task.run());
         }
         // The first error ends the other tasks: dropping the set aborts them. A task that gave up because the layer
         // below failed is not the cause, even if it ends first.
@@ -228,7 +227,7 @@ impl Task {
                 .unwrap_or_default()
                 .into_iter()
                 .map(|(_, l)| inner.dirs.layer(&l.dir))
-                .collect_vec();
+                .collect::<Vec<_>>();
             let (dirs, path) = (Arc::clone(&inner.dirs), layer.path());
             blocking(move || dirs.mend_implicit(&path, &unpacked.implicit_dirs, &below)).await?;
         }

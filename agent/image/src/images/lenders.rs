@@ -1,7 +1,8 @@
 //! Finds other repositories at a registry that already have a blob, so that it can be mounted instead of uploaded.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use hoist_oci::{Digest, ImageId};
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use crate::reference::Reference;
 use crate::store::State;
@@ -11,20 +12,20 @@ const MOST: usize = 4;
 
 /// The path of a repository that has the blob, for each blob.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Lenders(SortedMap<Digest, String>);
+pub(super) struct Lenders(BTreeMap<Digest, String>);
 
 impl Lenders {
     /// Finds repositories at the target's registry that have configurations or layers of these images, according to the
     /// records: images with the same layers that were pulled from or pushed to that registry.
     pub(super) fn find(state: &State, target: &Reference, images: &[ImageId]) -> Lenders {
-        let parts = |id: &ImageId, chain: &[Digest]| -> SortedSet<Digest> {
+        let parts = |id: &ImageId, chain: &[Digest]| -> BTreeSet<Digest> {
             let layers = chain.iter().filter_map(|chain| state.layers.get(chain));
             layers.map(|layer| layer.blob.digest.clone()).chain([id.clone()]).collect()
         };
-        let mut wanted: SortedSet<Digest> =
+        let mut wanted: BTreeSet<Digest> =
             images.iter().filter_map(|id| Some(parts(id, &state.images.get(id)?.chain))).flatten().collect();
-        let mut offers: SortedMap<String, SortedSet<Digest>> = SortedMap::new();
-        let mut offer = |name: &str, blobs: SortedSet<Digest>| {
+        let mut offers: BTreeMap<String, BTreeSet<Digest>> = BTreeMap::new();
+        let mut offer = |name: &str, blobs: BTreeSet<Digest>| {
             let Ok(reference) = Reference::parse(name) else { return };
             if reference.domain() == target.domain() && reference.path() != target.path() {
                 offers.entry(reference.path().to_owned()).or_default().extend(blobs.intersection(&wanted).cloned());
@@ -37,12 +38,12 @@ impl Lenders {
         for (name, index) in state.indexes.iter().filter(|(name, _)| name.contains('@')) {
             index.members.iter().for_each(|member| offer(name, parts(&member.id, &member.chain)));
         }
-        let mut found = SortedMap::new();
+        let mut found = BTreeMap::new();
         for _ in 0..MOST {
             // Take the repository with most of the blobs that are still missing.
-            let lent = |blobs: &SortedSet<Digest>| blobs.intersection(&wanted).count();
+            let lent = |blobs: &BTreeSet<Digest>| blobs.intersection(&wanted).count();
             let Some((path, blobs)) = offers.iter().rev().max_by_key(|(_, blobs)| lent(blobs)) else { break };
-            let lends: Vec<Digest> = blobs.intersection(&wanted).cloned().collect_vec();
+            let lends: Vec<Digest> = blobs.intersection(&wanted).cloned().collect();
             for blob in lends {
                 wanted.remove(&blob);
                 found.insert(blob, path.clone());
@@ -57,7 +58,7 @@ impl Lenders {
     }
 
     /// Returns the paths of all repositories that are needed.
-    pub(super) fn paths(&self) -> SortedSet<&str> {
+    pub(super) fn paths(&self) -> BTreeSet<&str> {
         self.0.values().map(String::as_str).collect()
     }
 }

@@ -3,12 +3,13 @@
 //! The archive is read once, as a stream: every file in it is stored under its digest. The names in the archive are
 //! only keys for finding the files again, so none of them can lead to another path.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::{BufReader, Read, Write};
 use std::sync::Arc;
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageConfig, Index, Manifest, Platform, media_type};
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
+use hoist_toolbox::json;
+use serde::Deserialize;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
@@ -29,7 +30,7 @@ const MAX_FILES: usize = 100_000;
 /// The maximum number of links to follow: links in old archives point directly to files.
 const MAX_HOPS: usize = 8;
 
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct DockerImage {
     config: String,
@@ -138,7 +139,7 @@ impl Images {
                     first.id.clone()
                 }
             };
-            let names = names.into_iter().map(|name| name.with_default_tag().familiar()).collect_vec();
+            let names = names.into_iter().map(|name| name.with_default_tag().familiar()).collect();
             loaded.push(LoadedImage { id, names });
         }
         Ok(loaded)
@@ -151,19 +152,25 @@ impl Images {
             let stored = contents.find(&image.config)?;
             let config_bytes = self.inner.blobs.read(&stored.digest)?;
             let config = parse_config(&config_bytes, &image.config)?;
-            let blobs = image.layers.unwrap_or_default().iter().map(|path| contents.find(path)).try_collect_vec()?;
+            let blobs = image
+                .layers
+                .unwrap_or_default()
+                .iter()
+                .map(|path| contents.find(path))
+                .collect::<Result<Vec<_>, _>>()?;
             let layers =
-                blobs.iter().map(|b| Descriptor::new(layer_type(&b.start), b.digest.clone(), b.size)).collect_vec();
+                blobs.iter().map(|b| Descriptor::new(layer_type(&b.start), b.digest.clone(), b.size)).collect();
             let manifest = Manifest {
                 schema_version: 2,
                 media_type: Some(media_type::DOCKER_MANIFEST.into()),
                 config: Descriptor::new(media_type::DOCKER_CONFIG, stored.digest.clone(), stored.size),
                 layers,
-                annotations: SortedMap::new(),
+                annotations: BTreeMap::new(),
             };
             let wanted = wanted_layers(&manifest, &config, &image.config)?;
             let manifest = self.original(contents, &manifest).unwrap_or(manifest);
-            let names = image.repo_tags.unwrap_or_default().iter().map(|n| Reference::parse(n)).try_collect_vec()?;
+            let names =
+                image.repo_tags.unwrap_or_default().iter().map(|n| Reference::parse(n)).collect::<Result<_, _>>()?;
             let candidate = Candidate {
                 original: None,
                 platform: config.platform().normalised(),
@@ -208,7 +215,7 @@ impl Images {
                 groups.push((entry.digest.clone(), group));
             }
         }
-        Ok(groups.into_iter().map(|(_, group)| group).collect_vec())
+        Ok(groups.into_iter().map(|(_, group)| group).collect())
     }
 
     /// Returns the images to which an entry of an index refers; none if it is not a container image.
@@ -239,7 +246,7 @@ impl Images {
             // An archive may contain only some of an index's images.
             let Some(manifest) = self.manifest_here(contents, member) else { continue };
             if is_attestation(member) {
-                let parts: Vec<Descriptor> = manifest.layers.into_iter().chain([manifest.config]).collect_vec();
+                let parts: Vec<Descriptor> = manifest.layers.into_iter().chain([manifest.config]).collect();
                 if parts.iter().all(|part| contents.blob(&part.digest).is_some()) {
                     extra.extend(parts);
                     extra.push(Descriptor::new(&member.media_type, member.digest.clone(), member.size));
@@ -257,7 +264,7 @@ impl Images {
             }
             // From an index of indexes, take the one that this machine would choose.
             let here = Index {
-                manifests: index.manifests.into_iter().filter(|m| contents.blob(&m.digest).is_some()).collect_vec(),
+                manifests: index.manifests.into_iter().filter(|m| contents.blob(&m.digest).is_some()).collect(),
                 ..index
             };
             let inner = here
@@ -317,11 +324,11 @@ impl Images {
 impl Group {
     /// Keeps only images for these platforms.
     fn only(&mut self, platforms: &[Platform]) -> Result<(), Error> {
-        let offered: Vec<String> = self.images.iter().map(|image| image.platform.to_string()).collect_vec();
+        let offered: Vec<String> = self.images.iter().map(|image| image.platform.to_string()).collect();
         self.images.retain(|image| platforms.iter().any(|wanted| wanted.clone().normalised() == image.platform));
         if self.images.is_empty() {
             let name = self.names.first().map_or_else(|| "an image of the archive".to_owned(), Reference::familiar);
-            let wanted: Vec<String> = platforms.iter().map(ToString::to_string).collect_vec();
+            let wanted: Vec<String> = platforms.iter().map(ToString::to_string).collect();
             return Err(Error::NoPlatform { reference: name, platform: wanted.join(", "), offered });
         }
         // The attestations may be about images that were left out.
@@ -446,7 +453,7 @@ fn read(
 /// Returns a name in the archive without `.` and `..`; it is only used as a key.
 fn normal(base: &str, name: &str) -> String {
     let mut parts: Vec<&str> =
-        if name.starts_with('/') { Vec::new() } else { base.split('/').filter(|p| !p.is_empty()).collect_vec() };
+        if name.starts_with('/') { Vec::new() } else { base.split('/').filter(|p| !p.is_empty()).collect() };
     for part in name.split('/') {
         match part {
             "" | "." => {}

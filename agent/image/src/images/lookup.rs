@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use hoist_oci::{Digest, ImageConfig, ImageId};
 use hoist_toolbox::path_match;
-use hoist_toolbox::{Collect, Order};
 
 use super::{HistoryEntry, Image, ImageSummary, Images, ListFilter};
 use crate::error::Error;
@@ -42,7 +41,7 @@ pub(super) fn find(state: &State, text: &str) -> Result<Found, Error> {
     }
     let prefix = text.strip_prefix("sha256:").unwrap_or(text);
     if !prefix.is_empty() && prefix.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
-        let fits: Vec<&ImageId> = state.images.keys().filter(|id| id.hex().starts_with(prefix)).collect_vec();
+        let fits: Vec<&ImageId> = state.images.keys().filter(|id| id.hex().starts_with(prefix)).collect();
         match fits[..] {
             [id] => return Ok(Found::Id(id.clone())),
             [] => {}
@@ -94,21 +93,21 @@ impl Images {
     pub(super) fn image(&self, state: &State, id: &ImageId) -> Result<Image, Error> {
         let record = state.images.get(id).ok_or_else(|| Error::NotFound(id.to_string()))?;
         let config = ImageConfig::clone(&*self.config(id)?);
-        let layers = record.chain.iter().filter_map(|c| state.layers.get(c)).collect_vec();
+        let layers: Vec<_> = record.chain.iter().filter_map(|c| state.layers.get(c)).collect();
         if layers.len() != record.chain.len() {
             return Err(Error::invalid(format!("image {id}"), "lacks a layer"));
         }
         Ok(Image {
             id: id.clone(),
-            repo_tags: record.names.iter().map(|n| familiar(n)).collect_vec(),
-            repo_digests: record.digests.iter().map(|n| familiar(n)).collect_vec(),
+            repo_tags: record.names.iter().map(|n| familiar(n)).collect(),
+            repo_digests: record.digests.iter().map(|n| familiar(n)).collect(),
             created: config.created_at(),
             size: layers.iter().map(|l| l.size).sum(),
             layers: config.rootfs.diff_ids.clone(),
             manifest: record.manifest.clone(),
             last_tagged: record.last_tagged,
             parent: record.parent.clone(),
-            layer_dirs: layers.iter().rev().map(|l| self.inner.dirs.layer(&l.dir)).collect_vec(),
+            layer_dirs: layers.iter().rev().map(|l| self.inner.dirs.layer(&l.dir)).collect(),
             config,
         })
     }
@@ -139,8 +138,8 @@ impl Images {
             let dangling = record.names.is_empty();
             // If an image has several names, only those that match are listed.
             let asked = |name: &&String| matches_reference(name, &filter.reference);
-            let names: Vec<String> = record.names.iter().filter(asked).map(|n| familiar(n)).collect_vec();
-            let digests: Vec<String> = record.digests.iter().filter(asked).map(|n| familiar(n)).collect_vec();
+            let names: Vec<String> = record.names.iter().filter(asked).map(|n| familiar(n)).collect();
+            let digests: Vec<String> = record.digests.iter().filter(asked).map(|n| familiar(n)).collect();
             if !in_time
                 || filter.dangling.is_some_and(|d| d != dangling)
                 || !filter.label.iter().all(|l| has_label(&config, l))
@@ -164,7 +163,7 @@ impl Images {
                 variants: self.variants(&state, id)?,
             });
         }
-        list.order_by(|a, b| {
+        list.sort_by(|a, b| {
             b.created.cmp(&a.created).then_with(|| a.repo_tags.cmp(&b.repo_tags)).then_with(|| a.id.cmp(&b.id))
         });
         Ok(list)
@@ -189,7 +188,7 @@ impl Images {
                 size: if step.empty_layer { 0 } else { sizes.next().unwrap_or(0) },
                 comment: step.comment.clone(),
             })
-            .collect_vec();
+            .collect();
         // Layers that the history does not mention.
         entries.extend(sizes.map(|size| HistoryEntry {
             id: None,
@@ -202,7 +201,7 @@ impl Images {
         entries.reverse();
         if let Some(newest) = entries.first_mut() {
             newest.id = Some(found.id().clone());
-            newest.tags = record.names.iter().map(|n| familiar(n)).collect_vec();
+            newest.tags = record.names.iter().map(|n| familiar(n)).collect();
         }
         Ok(entries)
     }

@@ -33,8 +33,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use fs_err as fs;
 use hoist_oci::{ImageConfig, ImageId};
 use hoist_proto::spec::Credentials;
-use hoist_toolbox::task;
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use tokio::sync::Semaphore;
 
 use crate::blocking::blocking;
@@ -137,7 +136,7 @@ impl Images {
                     true
                 }
             };
-            Ok(state.images.keys().filter(check).cloned().collect_vec())
+            Ok(state.images.keys().filter(check).cloned().collect::<Vec<_>>())
         })
         .await?;
         self.inner
@@ -229,7 +228,7 @@ impl Images {
     /// Syncs new layers to the disk in the background, and then records that they are synced.
     pub(crate) fn sync_in_background(&self) {
         let images = self.clone();
-        task::spawn(async move {
+        tokio::spawn(async move {
             if let Err(error) = images.sync().await {
                 tracing::warn!(%error, "cannot write new images to the disk");
             }

@@ -1,7 +1,8 @@
 //! Adds and removes the names of images: tag, remove, prune.
 
+use std::collections::BTreeSet;
+
 use hoist_oci::ImageId;
-use hoist_toolbox::{Collect, SortedSet};
 
 use super::builtin::is_builtin;
 use super::lookup::{Found, familiar, find, has_label};
@@ -95,7 +96,7 @@ impl Images {
                         {
                             return true;
                         }
-                        let names: Vec<String> = record.names.iter().chain(&record.digests).cloned().collect_vec();
+                        let names: Vec<String> = record.names.iter().chain(&record.digests).cloned().collect();
                         removed.extend(names.iter().map(|name| untagged(name, id)));
                         removed.extend(delete(state, id));
                         drop_further(state, &names, &options.used_by, &mut removed);
@@ -116,7 +117,7 @@ impl Images {
 fn remove(state: &mut State, text: &str, options: &RemoveOptions) -> Result<Vec<Removed>, Error> {
     let found = find(state, text)?;
     let id = found.id().clone();
-    let users: Vec<&ContainerUse> = options.used_by.iter().filter(|u| u.image == id).collect_vec();
+    let users: Vec<&ContainerUse> = options.used_by.iter().filter(|u| u.image == id).collect();
     let record = state.images.get(&id).ok_or_else(|| Error::NotFound(text.to_owned()))?;
     let mut removed = Vec::new();
     let mut gone: Vec<String> = Vec::new();
@@ -130,7 +131,7 @@ fn remove(state: &mut State, text: &str, options: &RemoveOptions) -> Result<Vec<
             };
             if last {
                 let users: Vec<&ContainerUse> =
-                    options.used_by.iter().filter(|u| u.image == id || family.contains(&u.image)).collect_vec();
+                    options.used_by.iter().filter(|u| u.image == id || family.contains(&u.image)).collect();
                 refuse_in_use(&users, options.force, |user| {
                     format!(
                         "unable to remove repository reference {:?} (must force) - container {} is using its referenced image {}",
@@ -149,7 +150,7 @@ fn remove(state: &mut State, text: &str, options: &RemoveOptions) -> Result<Vec<
             // The digests of a repository are removed with its last tag.
             if !record.names.iter().any(|n| repository_of(n) == repository) && !name.contains('@') {
                 let digests: Vec<String> =
-                    record.digests.iter().filter(|d| repository_of(d) == repository).cloned().collect_vec();
+                    record.digests.iter().filter(|d| repository_of(d) == repository).cloned().collect();
                 for digest in digests {
                     record.digests.remove(&digest);
                     removed.push(untagged(&digest, &id));
@@ -162,7 +163,7 @@ fn remove(state: &mut State, text: &str, options: &RemoveOptions) -> Result<Vec<
             }
         }
         Found::Id(_) => {
-            let repositories: SortedSet<&str> = record.names.iter().map(|n| repository_of(n)).collect();
+            let repositories: BTreeSet<&str> = record.names.iter().map(|n| repository_of(n)).collect();
             if repositories.len() > 1 && !options.force {
                 return Err(Error::InUse(format!(
                     "unable to delete {} (must be forced) - image is referenced in multiple repositories",
@@ -225,7 +226,7 @@ fn remove_platforms(
     rank: impl Fn(&ImageId) -> u32,
 ) -> Result<Vec<Removed>, Error> {
     for id in chosen {
-        let users: Vec<&ContainerUse> = options.used_by.iter().filter(|u| u.image == *id).collect_vec();
+        let users: Vec<&ContainerUse> = options.used_by.iter().filter(|u| u.image == *id).collect();
         let force = options.force && !users.iter().any(|user| user.running);
         refuse_in_use(&users, force, |user| {
             let must = if user.running { "cannot be forced" } else { "must be forced" };
@@ -250,7 +251,7 @@ fn remove_platforms(
 }
 
 /// Returns the images that belong to the indexes with these names.
-fn family<'n>(state: &State, names: impl IntoIterator<Item = &'n String>) -> SortedSet<ImageId> {
+fn family<'n>(state: &State, names: impl IntoIterator<Item = &'n String>) -> BTreeSet<ImageId> {
     let indexes = names.into_iter().filter_map(|name| state.index(name));
     indexes.flat_map(|index| &index.members).map(|member| member.id.clone()).collect()
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use hoist_oci::{AnyManifest, Digest, ImageId, Index, Manifest, Platform};
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 
 use super::lookup::{Found, find};
 use super::{Image, Images, Variant};
@@ -77,7 +77,7 @@ impl Images {
 
     fn lacks(&self, state: &State, text: &str, found: &Found, wanted: &Platform) -> Error {
         let offered =
-            here(state, found).iter().filter_map(|id| self.platform(id).ok()).map(|p| p.to_string()).collect_vec();
+            here(state, found).iter().filter_map(|id| self.platform(id).ok()).map(|p| p.to_string()).collect();
         Error::NoPlatform { reference: text.to_owned(), platform: wanted.to_string(), offered }
     }
 

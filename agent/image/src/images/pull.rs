@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageConfig, ImageId, Manifest, Platform, media_type};
 use hoist_proto::spec::{Credentials, PullPolicy};
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 
 use super::layers::Wanted;
 use super::lookup::find_name;
@@ -153,7 +153,7 @@ impl Images {
         let (kind, platforms) = match parsed {
             AnyManifest::Index(index) => {
                 let kind = index.media_type.clone().unwrap_or_else(|| media_type::OCI_INDEX.into());
-                (kind, index.manifests.into_iter().filter_map(|m| m.platform).collect_vec())
+                (kind, index.manifests.into_iter().filter_map(|m| m.platform).collect())
             }
             AnyManifest::Image(manifest) => {
                 let kind = manifest.media_type.clone().unwrap_or_else(|| media_type::OCI_MANIFEST.into());
@@ -279,7 +279,7 @@ pub(super) fn wanted_layers(manifest: &Manifest, config: &ImageConfig, what: &st
         .iter()
         .zip(diff_ids)
         .map(|(blob, diff_id)| Wanted { blob: blob.clone(), diff_id: diff_id.clone() })
-        .collect_vec())
+        .collect())
 }
 
 /// Checks the platform of an image that is not part of an index. Emulators can run images for other machines, and many

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use hoist_oci::{Descriptor, Digest, Manifest, media_type};
-use hoist_toolbox::Collect;
 
 use super::export::OUT;
 use super::gather::{Gathered, Gathering};
@@ -59,7 +58,7 @@ impl Images {
             .iter()
             .chain([&original.manifest.config])
             .map(|b| self.inner.pins.pin(&b.digest))
-            .collect_vec();
+            .collect();
         let mut layers = Vec::new();
         for layer in &original.manifest.layers {
             let (layer, pin) = self.sent_form(layer, options.layers).await?;

@@ -1,7 +1,6 @@
 //! Resolves a name at a registry to the image for a platform.
 
 use hoist_oci::{AnyManifest, Digest, Index, Manifest, Platform};
-use hoist_toolbox::Collect;
 
 use super::Images;
 use super::lookup::find_name;
@@ -91,7 +90,7 @@ impl Images {
         // Reversed, as the next entry is taken from the end.
         let inside = |index: &Index, depth: usize| {
             let candidates = index.candidates(platform).into_iter().rev();
-            candidates.map(|entry| (depth, entry.clone())).collect_vec()
+            candidates.map(|entry| (depth, entry.clone())).collect::<Vec<_>>()
         };
         let mut waiting = inside(index, 1);
         for _ in 0..DOCUMENTS {

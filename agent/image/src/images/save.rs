@@ -1,9 +1,11 @@
 //! Saves images to one archive that Docker's and OCI's tools can read.
 
-use std::io::{BufWriter, Read, Write};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{BufWriter, Read, Write},
+};
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageId, Index, LayerForm, Manifest, Platform, media_type};
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 use serde::Serialize;
 use tokio::io::AsyncWrite;
 use tokio_util::io::SyncIoBridge;
@@ -32,7 +34,7 @@ struct Wanted {
     images: Vec<ImageId>,
     /// Their index, if it is also written.
     index: Option<IndexRecord>,
-    names: SortedSet<String>,
+    names: BTreeSet<String>,
 }
 
 /// A manifest of which all blobs exist here.
@@ -98,7 +100,7 @@ impl Images {
         writer: impl AsyncWrite + Send + Unpin + 'static,
         (format, layers): (SaveFormat, LayerForm),
     ) -> Result<(), Error> {
-        let names = names.iter().map(|name| name.clone().with_default_tag().to_string()).collect::<SortedSet<_>>();
+        let names = names.iter().map(|name| name.clone().with_default_tag().to_string()).collect::<BTreeSet<_>>();
         let wanted = Wanted { images: vec![id.clone()], index: None, names };
         self.write_archive(vec![wanted], writer, format, layers).await
     }
@@ -115,11 +117,11 @@ impl Images {
             schema_version: 2,
             media_type: Some(media_type::OCI_INDEX.into()),
             manifests: Vec::new(),
-            annotations: SortedMap::new(),
+            annotations: BTreeMap::new(),
         };
         let mut docker = Vec::new();
-        let mut blobs: SortedMap<Digest, u64> = SortedMap::new();
-        let mut documents: SortedMap<Digest, Vec<u8>> = SortedMap::new();
+        let mut blobs: BTreeMap<Digest, u64> = BTreeMap::new();
+        let mut documents: BTreeMap<Digest, Vec<u8>> = BTreeMap::new();
         let mut kept = Vec::new();
         for Wanted { images, index: of, names } in &wanted {
             let Some(first) = images.first() else { continue };
@@ -129,12 +131,14 @@ impl Images {
             };
             // The image for tools that support only one platform.
             let shown = gathered.images.iter().filter(|(id, _)| id == first);
-            docker.extend(shown.map(|(id, portable)| DockerImage {
-                config: place(id),
-                repo_tags:
-                    Some(names.iter().map(|n| super::lookup::familiar(n)).collect_vec()).filter(|n| !n.is_empty()),
-                layers: portable.manifest.layers.iter().map(|l| place(&l.digest)).collect_vec(),
-            }));
+            docker.extend(
+                shown.map(|(id, portable)| DockerImage {
+                    config: place(id),
+                    repo_tags: Some(names.iter().map(|n| super::lookup::familiar(n)).collect::<Vec<_>>())
+                        .filter(|n| !n.is_empty()),
+                    layers: portable.manifest.layers.iter().map(|l| place(&l.digest)).collect(),
+                }),
+            );
             let entry = |name: Option<&String>| entry(&gathered.descriptor, name.map(String::as_str));
             if names.is_empty() {
                 index.manifests.push(entry(None));
@@ -162,8 +166,8 @@ impl Images {
         names: &[Reference],
         writer: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Result<(), Error> {
-        let mut blobs: SortedMap<Digest, u64> = SortedMap::new();
-        let mut documents: SortedMap<Digest, Vec<u8>> = SortedMap::new();
+        let mut blobs: BTreeMap<Digest, u64> = BTreeMap::new();
+        let mut documents: BTreeMap<Digest, Vec<u8>> = BTreeMap::new();
         documents.insert(prepared.descriptor.digest.clone(), prepared.bytes.clone());
         for (descriptor, bytes) in &prepared.extra {
             documents.insert(descriptor.digest.clone(), bytes.clone());
@@ -185,7 +189,7 @@ impl Images {
             schema_version: 2,
             media_type: Some(media_type::OCI_INDEX.into()),
             manifests,
-            annotations: SortedMap::new(),
+            annotations: BTreeMap::new(),
         };
         self.write_layout(index, documents, blobs, None, writer).await
     }
@@ -194,8 +198,8 @@ impl Images {
     async fn write_layout(
         &self,
         index: Index,
-        documents: SortedMap<Digest, Vec<u8>>,
-        blobs: SortedMap<Digest, u64>,
+        documents: BTreeMap<Digest, Vec<u8>>,
+        blobs: BTreeMap<Digest, u64>,
         docker: Option<Vec<DockerImage>>,
         writer: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Result<(), Error> {
@@ -256,7 +260,7 @@ impl Images {
         let kind = if oci { media_type::OCI_MANIFEST } else { media_type::DOCKER_MANIFEST };
         let mut config = manifest.config.clone();
         config.media_type = if oci { media_type::OCI_CONFIG } else { media_type::DOCKER_CONFIG }.into();
-        let layers = layers.into_iter().map(|l| of_family(l, oci)).collect_vec();
+        let layers = layers.into_iter().map(|l| of_family(l, oci)).collect();
         let manifest = Manifest { media_type: Some(kind.into()), config, layers, ..manifest.clone() };
         let bytes = serde_json::to_vec(&manifest)
             .map_err(|source| Error::Malformed { what: "a new manifest".into(), source })?;
@@ -287,7 +291,7 @@ fn named(state: &State, text: &str) -> Result<Vec<Found>, Error> {
                 .filter(|n| n.strip_prefix(&prefix).is_some_and(|tag| !tag.contains('/')))
                 .map(|n| Found::Name(id.clone(), n.clone()))
         });
-        let tags = tags.collect_vec();
+        let tags: Vec<_> = tags.collect();
         if !tags.is_empty() {
             return Ok(tags);
         }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use hoist_oci::{Digest, ImageId};
-use hoist_toolbox::{Collect, task};
 
 use super::built::write_layer;
 use super::export::OUT;
@@ -126,7 +125,7 @@ impl Images {
     pub(super) fn layer_paths(&self, top: &Digest) -> Result<Vec<PathBuf>, Error> {
         let state = self.inner.state.view();
         let lineage = state.lineage(top).ok_or_else(|| Error::invalid(format!("layer {}", top.short()), "is gone"))?;
-        Ok(lineage.into_iter().map(|(_, layer)| self.inner.dirs.layer(&layer.dir)).collect_vec())
+        Ok(lineage.into_iter().map(|(_, layer)| self.inner.dirs.layer(&layer.dir)).collect())
     }
 
     /// Removes a container's directories; succeeds if there are none.
@@ -140,7 +139,7 @@ impl Images {
         inner.dirs.discard(&dir)?;
         let dirs = Arc::clone(&inner.dirs);
         // The name can be reused at once; the caller need not wait until all files are removed.
-        task::spawn_blocking(move || {
+        tokio::task::spawn_blocking(move || {
             if let Err(error) = dirs.empty_trash() {
                 tracing::warn!(%error, "cannot remove a container's files");
             }

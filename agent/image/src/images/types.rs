@@ -1,10 +1,9 @@
 //! Options and results of the image store.
 
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
 use hoist_oci::{ContainerConfig, Descriptor, Digest, ImageConfig, ImageId, LayerForm, Platform};
 use hoist_proto::spec::{Credentials, PullPolicy};
-use hoist_toolbox::SortedMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -97,7 +96,7 @@ pub struct ImageSummary {
     pub shared_size: u64,
     /// The image from which it was committed.
     pub parent: Option<ImageId>,
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// The image itself, and the other platforms of its name.
     pub variants: Vec<Variant>,
 }

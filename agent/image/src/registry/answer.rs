@@ -1,7 +1,7 @@
 //! Parses errors and warnings in registries' responses, and checks digests.
 
 use hoist_oci::{Digest, Hasher};
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use http::{HeaderMap, StatusCode};
 
 use super::endpoint::Endpoint;
@@ -47,8 +47,8 @@ pub(crate) fn error_text(body: &[u8]) -> Option<String> {
         text("message").or_else(|| text("error_description")).or_else(|| text("details")).or_else(|| text("code"))
     };
     let texts: Vec<String> = match value.get("errors").and_then(serde_json::Value::as_array) {
-        Some(errors) => errors.iter().filter_map(one).collect_vec(),
-        None => one(&value).into_iter().collect_vec(),
+        Some(errors) => errors.iter().filter_map(one).collect(),
+        None => one(&value).into_iter().collect(),
     };
     let joined = texts.join("; ");
     let line: String = joined.chars().filter(|c| !c.is_control()).take(500).collect();

@@ -4,8 +4,9 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hoist_proto::spec::Credentials;
-use hoist_toolbox::{Collect, DeserializeFields, json};
+use hoist_toolbox::json;
 use reqwest::{RequestBuilder, Response, Url};
+use serde::Deserialize;
 
 use super::answer::{error_text, server_error};
 use super::challenge::Challenge;
@@ -62,7 +63,7 @@ pub(crate) struct Token {
     pub refresh_token: Option<String>,
 }
 
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 struct TokenAnswer {
     #[serde(default)]
     token: Option<String>,
@@ -211,11 +212,11 @@ impl Authenticator {
                 "token server address {address:?} is not secure, no credentials are sent there"
             )));
         }
-        let scopes: Vec<&str> = scopes.iter().map(String::as_str).filter(|scope| !scope.is_empty()).collect_vec();
+        let scopes: Vec<&str> = scopes.iter().map(String::as_str).filter(|scope| !scope.is_empty()).collect();
         let service = service.as_deref().map(|service| ("service", service));
         let joined = scopes.join(" ");
         let form = |grant: &[(&'static str, &str)]| {
-            let mut form: Vec<(&str, &str)> = service.into_iter().collect_vec();
+            let mut form: Vec<(&str, &str)> = service.into_iter().collect();
             form.extend(Some(("scope", joined.as_str())).filter(|_| !joined.is_empty()));
             form.push(("client_id", CLIENT_ID));
             form.extend(grant);

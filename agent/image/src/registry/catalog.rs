@@ -2,9 +2,10 @@
 
 use hoist_proto::spec::Credentials;
 use hoist_toolbox::json;
-use hoist_toolbox::{DeserializeFields, UNRESERVED, percent};
+use hoist_toolbox::{UNRESERVED, percent};
 use http::{Method, header};
 use reqwest::Url;
+use serde::Deserialize;
 
 use super::auth::Authenticator;
 use super::client::Registries;
@@ -14,7 +15,7 @@ use super::site::{Purpose, Site};
 use crate::error::Error;
 
 /// A result of a registry's search.
-#[derive(Debug, Clone, Default, PartialEq, Eq, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Found {
     /// The repository's name.
@@ -47,7 +48,7 @@ impl Repository {
     }
 
     async fn tags_at(&self, site: &Site, name: &str) -> Result<Vec<String>, Error> {
-        #[derive(DeserializeFields)]
+        #[derive(Deserialize)]
         struct Page {
             #[serde(default)]
             tags: Option<Vec<String>>,
@@ -138,7 +139,7 @@ impl Registries {
         limit: u32,
         auth: Option<Credentials>,
     ) -> Result<Vec<Found>, Error> {
-        #[derive(DeserializeFields)]
+        #[derive(Deserialize)]
         struct Answer {
             #[serde(default)]
             results: Vec<Found>,

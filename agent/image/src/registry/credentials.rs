@@ -8,7 +8,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hoist_oci::or_default;
 use hoist_proto::spec::Credentials;
-use hoist_toolbox::{DeserializeFields, json};
+use hoist_toolbox::json;
+use serde::Deserialize;
 use tokio::io::AsyncWriteExt as _;
 
 use crate::error::Error;
@@ -16,7 +17,7 @@ use crate::error::Error;
 /// The key under which all clients store credentials for docker.io.
 const HUB_KEY: &str = "https://index.docker.io/v1/";
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ConfigFile {
     #[serde(deserialize_with = "or_default")]
@@ -26,7 +27,7 @@ struct ConfigFile {
     creds_store: Option<String>,
 }
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Entry {
     auth: String,
@@ -36,7 +37,7 @@ struct Entry {
     registrytoken: String,
 }
 
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 struct HelperAnswer {
     #[serde(rename = "Username", default)]
     username: String,

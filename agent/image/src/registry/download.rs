@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use fs_err as fs;
 use hoist_oci::{Descriptor, Hasher};
-use hoist_toolbox::task;
 use http::{StatusCode, header};
 use tokio::sync::mpsc;
 
@@ -158,7 +157,9 @@ async fn attempt(
     let path = partial.path().to_owned();
     let writer = {
         let tail = tail.clone();
-        task::spawn_blocking(move || write(state, queue, expected, &tail).map_err(|e| Error::io("write", path, e)))
+        tokio::task::spawn_blocking(move || {
+            write(state, queue, expected, &tail).map_err(|e| Error::io("write", path, e))
+        })
     };
     let mut received = 0u64;
     let mut reported = Instant::now();

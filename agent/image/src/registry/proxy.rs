@@ -3,7 +3,6 @@
 
 use std::net::IpAddr;
 
-use hoist_toolbox::Collect;
 use reqwest::{ClientBuilder, Proxy, Url};
 
 use super::endpoint::{describe, in_network};
@@ -54,7 +53,7 @@ impl Direct {
             };
             Entry { host, port }
         });
-        Direct { entries: entries.collect_vec() }
+        Direct { entries: entries.collect() }
     }
 
     fn covers(&self, url: &Url) -> bool {

@@ -1,7 +1,5 @@
 //! Scopes of tokens (distribution's "Token Scope Documentation"): `repository:library/busybox:pull,push`.
 
-use hoist_toolbox::Collect;
-
 /// Returns the scope for a repository.
 pub(super) fn repository(path: &str, actions: &str) -> String {
     format!("repository:{path}:{actions}")
@@ -27,7 +25,7 @@ pub(super) fn lacking(asked: &[String], challenge: &str) -> Vec<String> {
         .split(' ')
         .filter(|scope| !covered(scope) && !asked.iter().any(|known| known == scope))
         .map(str::to_owned)
-        .collect_vec()
+        .collect()
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use hoist_toolbox::Collect;
 use http::{Method, StatusCode, header};
 use reqwest::{RequestBuilder, Response, Url};
 
@@ -206,5 +205,5 @@ fn parse(address: &str, endpoint: &Endpoint) -> Result<Url, Error> {
 
 fn challenges(answer: &Response) -> Vec<Challenge> {
     let headers = answer.headers().get_all(header::WWW_AUTHENTICATE);
-    headers.iter().filter_map(|value| value.to_str().ok()).flat_map(challenge::parse).collect_vec()
+    headers.iter().filter_map(|value| value.to_str().ok()).flat_map(challenge::parse).collect()
 }

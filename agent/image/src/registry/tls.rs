@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use hoist_toolbox::tls::{AUTHORITIES, AnyCertificate};
-use hoist_toolbox::{Collect, Order};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -26,8 +25,8 @@ impl HostFiles {
         let mut found = HostFiles::default();
         for dir in dirs {
             let Ok(entries) = fs::read_dir(dir.join(host)) else { continue };
-            let mut paths: Vec<PathBuf> = entries.flatten().map(|e| e.path()).collect_vec();
-            paths.order();
+            let mut paths: Vec<PathBuf> = entries.flatten().map(|e| e.path()).collect();
+            paths.sort();
             for path in paths {
                 match path.extension().and_then(|e| e.to_str()) {
                     Some("crt") => found.authorities.push(path),
@@ -86,6 +85,6 @@ fn authorities(files: &HostFiles) -> Result<RootCertStore, Error> {
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let bytes = fs::read(path).map_err(|e| Error::io("read", path, e))?;
     CertificateDer::pem_slice_iter(&bytes)
-        .try_collect_vec()
+        .collect::<Result<_, _>>()
         .map_err(|e| Error::invalid(format!("certificate file {}", path.display()), e.to_string()))
 }

@@ -4,8 +4,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use fs_err as fs;
-use hoist_toolbox::{DeserializeFields, Replace};
-use serde::Serialize;
+use hoist_toolbox::Replace;
+use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
@@ -27,7 +27,7 @@ pub(crate) fn sync_file_system(path: &Path) -> Result<(), Error> {
 
 /// A boot of the machine and a mounted file system. As long as both stay the same, written data can be read back even
 /// if it never reached the disk. Records that were made before a sync are therefore only trusted in the same epoch.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Epoch {
     boot: String,
     device: u64,

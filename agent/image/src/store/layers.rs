@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use fs_err as fs;
 use hoist_oci::Digest;
-use hoist_toolbox::{Collect, ids::NotedOwner};
+use hoist_toolbox::ids::NotedOwner;
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
@@ -163,7 +163,7 @@ impl LayerDirs {
                 .map_err(|e| Error::io("open", path, e.into()))
         };
         let target = open(layer)?;
-        let sources = below.iter().map(|p| open(p)).try_collect_vec()?;
+        let sources = below.iter().map(|p| open(p)).collect::<Result<Vec<_>, _>>()?;
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW;
         for path in implicit {
             let Ok(to) = SafeRoot::new(target.as_fd()).open(path, flags) else { continue };

@@ -1,10 +1,9 @@
 //! Names that refer to images for several platforms: one image has the name, and the others are kept with it.
 
 use std::cmp::Reverse;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use hoist_oci::{Descriptor, ImageId};
-use hoist_toolbox::{Collect, SortedSet};
 use jiff::Timestamp;
 
 use super::state::{ImageRecord, IndexMember, IndexRecord, State};
@@ -61,7 +60,7 @@ impl State {
         let known = if same { self.index(name).cloned() } else { None };
         let mut members = match (&known, &holder) {
             (Some(known), _) => known.members.clone(),
-            (None, Some(holder)) if same => self.member(holder).into_iter().collect_vec(),
+            (None, Some(holder)) if same => self.member(holder).into_iter().collect(),
             _ => Vec::new(),
         };
         if !members.iter().any(|member| member.id == *id) {
@@ -99,8 +98,8 @@ impl State {
 
     /// Removes the indexes of these names. Returns the images that were their additional platforms and that nothing
     /// else needs.
-    pub(crate) fn forget_indexes<'n>(&mut self, names: impl IntoIterator<Item = &'n String>) -> SortedSet<ImageId> {
-        let gone: Vec<IndexRecord> = names.into_iter().filter_map(|name| self.indexes.remove(name)).collect_vec();
+    pub(crate) fn forget_indexes<'n>(&mut self, names: impl IntoIterator<Item = &'n String>) -> BTreeSet<ImageId> {
+        let gone: Vec<IndexRecord> = names.into_iter().filter_map(|name| self.indexes.remove(name)).collect();
         let further = self.further();
         gone.into_iter()
             .flat_map(|index| index.members)
@@ -135,8 +134,8 @@ impl State {
                 images.entry(member.id.clone()).or_insert_with(|| ImageRecord {
                     manifest: member.manifest.clone(),
                     chain: member.chain.clone(),
-                    names: SortedSet::new(),
-                    digests: SortedSet::new(),
+                    names: BTreeSet::new(),
+                    digests: BTreeSet::new(),
                     parent: None,
                     last_tagged: None,
                     unsynced: index.unsynced.clone(),
@@ -158,8 +157,8 @@ mod tests {
             let record = ImageRecord {
                 manifest,
                 chain: Vec::new(),
-                names: SortedSet::new(),
-                digests: SortedSet::new(),
+                names: BTreeSet::new(),
+                digests: BTreeSet::new(),
                 parent: None,
                 last_tagged: None,
                 unsynced: None,
@@ -221,7 +220,7 @@ mod tests {
         assert!(state.index("r/a:1").is_none() && state.images[&id("c")].names.contains("r/a:1"));
         // The first index still exists under its digest.
         assert_eq!(state.further(), [&id("a")].into());
-        assert_eq!(state.forget_indexes([&first.name]), SortedSet::from([id("a")]));
+        assert_eq!(state.forget_indexes([&first.name]), BTreeSet::from([id("a")]));
         assert!(state.further().is_empty());
     }
 }

@@ -1,13 +1,14 @@
 //! The records of images and layers, and of their names.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use hoist_oci::{Descriptor, Digest, ImageId};
-use hoist_toolbox::{DeserializeFields, SortedMap, SortedSet, json};
+use hoist_toolbox::json;
 use jiff::Timestamp;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::durable::{Epoch, write_atomically};
 use crate::error::Error;
@@ -15,22 +16,22 @@ use crate::error::Error;
 const VERSION: u32 = 1;
 
 /// All records.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     version: u32,
     /// Images by id.
-    pub images: SortedMap<ImageId, ImageRecord>,
+    pub images: BTreeMap<ImageId, ImageRecord>,
     /// Layers by chain id (OCI config.md, "Layer ChainID").
-    pub layers: SortedMap<Digest, LayerRecord>,
+    pub layers: BTreeMap<Digest, LayerRecord>,
     /// Indexes with more local images than the one that has the name, by normalised name with tag or digest. An entry
     /// only counts while its primary image has that name.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub indexes: SortedMap<String, IndexRecord>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub indexes: BTreeMap<String, IndexRecord>,
 }
 
 /// An index with images for several platforms, only one of which has the name locally. All its images are recorded;
 /// those without a name are not listed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct IndexRecord {
     /// The index itself.
     pub descriptor: Descriptor,
@@ -47,7 +48,7 @@ pub(crate) struct IndexRecord {
 }
 
 /// An image that belongs to an index.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct IndexMember {
     pub id: ImageId,
     pub manifest: Descriptor,
@@ -56,7 +57,7 @@ pub(crate) struct IndexMember {
 }
 
 /// The record of an image.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ImageRecord {
     /// The manifest that it was pulled with or created for it, or the one that was last pushed.
     pub manifest: Descriptor,
@@ -64,10 +65,10 @@ pub(crate) struct ImageRecord {
     pub chain: Vec<Digest>,
     /// Normalised names with tags.
     #[serde(default)]
-    pub names: SortedSet<String>,
+    pub names: BTreeSet<String>,
     /// Normalised names with manifest or index digests.
     #[serde(default)]
-    pub digests: SortedSet<String>,
+    pub digests: BTreeSet<String>,
     /// The image from which it was committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<ImageId>,
@@ -80,7 +81,7 @@ pub(crate) struct ImageRecord {
 }
 
 /// The record of an unpacked layer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LayerRecord {
     /// The name of its directory.
     pub dir: String,
@@ -134,7 +135,7 @@ impl State {
         let current = |unsynced: &Option<Epoch>| unsynced.as_ref().is_none_or(|e| e == epoch);
         self.layers.retain(|_, layer| current(&layer.unsynced) && dir_exists(&layer.dir));
         loop {
-            let known: SortedSet<Digest> = self.layers.keys().cloned().collect();
+            let known: BTreeSet<Digest> = self.layers.keys().cloned().collect();
             self.layers.retain(|_, layer| layer.parent.as_ref().is_none_or(|p| known.contains(p)));
             if self.layers.len() == known.len() {
                 break;

@@ -1,7 +1,5 @@
 //! PAX records (POSIX pax, "pax Header Block"): `length key=value\n`.
 
-use hoist_toolbox::Collect;
-
 use super::{TarError, Time};
 
 const XATTR: &[u8] = b"SCHILY.xattr.";
@@ -80,7 +78,7 @@ impl Pax {
             b"GNU.sparse.offset" | b"GNU.sparse.numbytes" => self.sparse.map.push(number()?.ok_or(TarError::Sparse)?),
             b"GNU.sparse.map" => {
                 let parts = value.split(|b| *b == b',').filter(|p| !p.is_empty());
-                self.sparse.map = parts.map(|p| ascii(p).ok_or(TarError::Sparse)).try_collect_vec()?;
+                self.sparse.map = parts.map(|p| ascii(p).ok_or(TarError::Sparse)).collect::<Result<_, _>>()?;
             }
             _ => {
                 if let Some(name) = key.strip_prefix(XATTR) {

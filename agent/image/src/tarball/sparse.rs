@@ -2,8 +2,6 @@
 
 use std::io::BufRead;
 
-use hoist_toolbox::Collect;
-
 use super::header::{self, Block};
 use super::reader::{TarError, read_block};
 
@@ -43,7 +41,7 @@ pub(super) fn pairs(list: &[u64]) -> Result<Map, TarError> {
     if !list.len().is_multiple_of(2) || list.len() / 2 > MAX_PIECES {
         return Err(TarError::Sparse);
     }
-    Ok(list.chunks_exact(2).map(|p| (p[0], p[1])).collect_vec())
+    Ok(list.chunks_exact(2).map(|p| (p[0], p[1])).collect())
 }
 
 /// Reads PAX format 1.0: the map is text at the start of the data, padded to a block. Returns the map and its size in

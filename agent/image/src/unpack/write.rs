@@ -6,7 +6,6 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 
 use hoist_toolbox::ids::{Ids, NotedOwner, OWN_ATTRIBUTES, deletable, opaque_attribute};
-use hoist_toolbox::{Collect, Order};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
@@ -99,8 +98,8 @@ impl<'a> Writer<'a> {
                 .map_err(|e| UnpackError::io("set the mode of", &dir.path, e))?;
             rustix::fs::futimens(&fd, &dir.times).map_err(|e| UnpackError::io("set the times of", &dir.path, e))?;
         }
-        let mut implicit: Vec<Vec<u8>> = self.implicit.into_iter().collect_vec();
-        implicit.order();
+        let mut implicit: Vec<Vec<u8>> = self.implicit.into_iter().collect();
+        implicit.sort();
         self.done.implicit_dirs = implicit;
         Ok(self.done)
     }

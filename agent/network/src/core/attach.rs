@@ -5,7 +5,6 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use hoist_proto::spec::{PortSpec, PublishedPort};
-use hoist_toolbox::{Collect, Order};
 
 use super::{Container, Core, Kind, Live, check_container_id, refused_batch};
 use crate::dns::{ResolverSockets, Scope, Server};
@@ -23,7 +22,7 @@ impl Core {
         check_container_id(container)?;
         self.release(container)?;
         let mut networks = request.networks;
-        networks.order_by_key(|r| std::cmp::Reverse(r.priority));
+        networks.sort_by_key(|r| std::cmp::Reverse(r.priority));
         let mut kinds = Vec::new();
         for request in &networks {
             kinds.push(&self.find(&request.network)?.kind);
@@ -31,7 +30,7 @@ impl Core {
         // Inside the sandbox, a prepared pair already has the name that the first network's interface gets.
         let bridged = matches!(kinds.first(), Some(Kind::Bridge(_)));
         let result = self.open_sandbox(container, bridged, request.dns).and_then(|sandbox| {
-            let endpoints = networks.into_iter().map(|r| self.join(container, r)).try_collect_vec()?;
+            let endpoints = networks.into_iter().map(|r| self.join(container, r)).collect::<Result<Vec<_>, _>>()?;
             let ports = self.publish_ports(container, &request.ports)?;
             self.serve(container);
             self.save(container)?;

@@ -1,10 +1,9 @@
 //! Virtual addresses. They are translated in each container's own namespace, so that the called task sees the caller's
 //! address.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
-
-use hoist_toolbox::{Collect, SortedSet};
 
 use super::{Core, Kind, Live, overlay::Tunnel, refused};
 use crate::error::Error;
@@ -14,10 +13,10 @@ use crate::netns;
 
 impl Core {
     /// Updates the members behind the virtual addresses of these services, in all containers of the network.
-    pub(super) fn balance(&mut self, network: &str, services: &SortedSet<String>) -> Result<(), Error> {
+    pub(super) fn balance(&mut self, network: &str, services: &BTreeSet<String>) -> Result<(), Error> {
         let Some(tunnel) = self.tunnel_of(network) else { return Ok(()) };
-        let virtuals: Vec<Virtual> = services.iter().flat_map(|id| virtuals(tunnel, id)).collect_vec();
-        let ports: Vec<MeshForward> = services.iter().flat_map(|id| mesh_forwards(tunnel, id)).collect_vec();
+        let virtuals: Vec<Virtual> = services.iter().flat_map(|id| virtuals(tunnel, id)).collect();
+        let ports: Vec<MeshForward> = services.iter().flat_map(|id| mesh_forwards(tunnel, id)).collect();
         let published = if ports.is_empty() { Ok(()) } else { self.change_mesh_ports(ports, &[]) };
         published.and(self.everywhere(network, |balancer| balancer.set(&virtuals), virtuals.is_empty()))
     }
@@ -30,7 +29,7 @@ impl Core {
     /// Sets all virtual addresses of a network, for a container that has joined it.
     pub(super) fn balance_all(&mut self, container: &str, network: &str) -> Result<(), Error> {
         let Some(tunnel) = self.tunnel_of(network) else { return Ok(()) };
-        let virtuals: Vec<Virtual> = tunnel.services.keys().flat_map(|id| virtuals(tunnel, id.as_str())).collect_vec();
+        let virtuals: Vec<Virtual> = tunnel.services.keys().flat_map(|id| virtuals(tunnel, id.as_str())).collect();
         if virtuals.is_empty() {
             return Ok(());
         }
@@ -86,7 +85,7 @@ fn change(live: &mut Live, each: impl FnOnce(&mut Balancer) -> Result<(), Refusa
 fn mesh_forwards<'a>(tunnel: &'a Tunnel, service: &str) -> impl Iterator<Item = MeshForward> + 'a {
     let serving = tunnel.serving.get(service).into_iter().flatten();
     let addresses = serving.filter_map(|id| tunnel.peers.get(id)).flat_map(|peer| &peer.addresses);
-    let backends: Vec<IpAddr> = addresses.copied().collect_vec();
+    let backends: Vec<IpAddr> = addresses.copied().collect();
     let ports = tunnel.services.get(service).into_iter().flat_map(|service| &service.ports);
     ports.map(move |port| MeshForward {
         protocol: port.protocol,
@@ -100,10 +99,10 @@ fn mesh_forwards<'a>(tunnel: &'a Tunnel, service: &str) -> impl Iterator<Item = 
 fn virtuals<'a>(tunnel: &'a Tunnel, service: &str) -> impl Iterator<Item = Virtual> + 'a {
     let serving = tunnel.serving.get(service).into_iter().flatten();
     let backends: Vec<IpAddr> =
-        serving.filter_map(|id| tunnel.peers.get(id)).flat_map(|peer| peer.addresses.iter().copied()).collect_vec();
+        serving.filter_map(|id| tunnel.peers.get(id)).flat_map(|peer| peer.addresses.iter().copied()).collect();
     let addresses = tunnel.services.get(service).into_iter().flat_map(|service| &service.addresses);
     addresses.map(move |address| Virtual {
         address: *address,
-        backends: backends.iter().copied().filter(|backend| backend.is_ipv6() == address.is_ipv6()).collect_vec(),
+        backends: backends.iter().copied().filter(|backend| backend.is_ipv6() == address.is_ipv6()).collect(),
     })
 }

@@ -2,8 +2,6 @@
 
 use std::net::IpAddr;
 
-use hoist_toolbox::Collect;
-
 use super::{Core, Kind, refused, refused_batch, sysctl};
 use crate::error::Error;
 use crate::firewall::BridgeRules;
@@ -25,7 +23,7 @@ pub(super) fn rules(network: &Network, bridge: &str, settings: &BridgeSettings) 
         bridge: bridge.to_owned(),
         internal: network.spec.internal,
         icc: settings.icc,
-        masquerade: if hidden { subnets.collect_vec() } else { Vec::new() },
+        masquerade: if hidden { subnets.collect() } else { Vec::new() },
     }
 }
 
@@ -94,7 +92,7 @@ impl Core {
             tunnel.move_to(&mut self.rtnl, network, index)?;
         }
         let endpoints = self.containers.values().flat_map(|held| &held.record.endpoints);
-        let here: Vec<Endpoint> = endpoints.filter(|endpoint| endpoint.network == network.id).cloned().collect_vec();
+        let here: Vec<Endpoint> = endpoints.filter(|endpoint| endpoint.network == network.id).cloned().collect();
         for endpoint in &here {
             self.reattach(endpoint)?;
         }
@@ -106,9 +104,7 @@ impl Core {
         let action = || format!("look up interface {name}");
         let Some(link) = self.rtnl.link(name).map_err(refused(action()))? else { return Ok(None) };
         let all = self.rtnl.addresses().map_err(refused(action()))?;
-        Ok(Some(
-            all.into_iter().filter(|(index, ..)| *index == link.index).map(|(_, address, _)| address).collect_vec(),
-        ))
+        Ok(Some(all.into_iter().filter(|(index, ..)| *index == link.index).map(|(_, address, _)| address).collect()))
     }
 
     /// Applies the kernel settings that a bridge needs.
@@ -164,7 +160,7 @@ impl Core {
 
 fn bridge_addresses(network: &Network, settings: &BridgeSettings) -> Vec<(IpAddr, u8)> {
     let all = network.subnets.iter().map(|own| (own.gateway, own.subnet.prefix()));
-    all.filter(|(address, _)| address.is_ipv6() || !settings.inhibit_ipv4).collect_vec()
+    all.filter(|(address, _)| address.is_ipv6() || !settings.inhibit_ipv4).collect()
 }
 
 /// Returns a locally administered address that stays the same as long as the network exists.

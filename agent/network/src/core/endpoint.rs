@@ -4,8 +4,6 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
 
-use hoist_toolbox::Collect;
-
 use super::network::is_direct;
 use super::{Bridge, Core, Kind, Live, Net, refused_batch};
 use crate::error::Error;
@@ -101,7 +99,7 @@ impl Core {
         let net = networks.get_mut(&network.id).expect("the caller found it");
         let held = containers.get_mut(container).ok_or_else(no_sandbox)?;
         let live = held.live.as_mut().ok_or_else(no_sandbox)?;
-        let taken = held.record.endpoints.iter().filter_map(|e| e.interface.as_deref()).collect_vec();
+        let taken = held.record.endpoints.iter().filter_map(|e| e.interface.as_deref()).collect();
         Ok(Joining { kind: &mut net.kind, live, rtnl, taken })
     }
 

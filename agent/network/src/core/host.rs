@@ -1,7 +1,5 @@
 //! Restores the host's settings that networks depend on, as other programs change them.
 
-use hoist_toolbox::Collect;
-
 use super::network::bridge_of;
 use super::{Core, Kind, sysctl};
 use crate::firewall::{BRIDGE_PREFIX, firewalld, legacy_dropping};
@@ -90,7 +88,7 @@ impl Core {
 
     fn bridges(&self) -> Vec<String> {
         let bridged = self.networks.values().filter(|net| matches!(net.kind, Kind::Bridge(_)));
-        bridged.map(|net| bridge_of(net).rules.bridge.clone()).collect_vec()
+        bridged.map(|net| bridge_of(net).rules.bridge.clone()).collect()
     }
 
     /// Returns whether a network reaches other machines with this protocol family.
@@ -135,7 +133,7 @@ impl Core {
                 let way = if way { "iifname" } else { "oifname" };
                 format!("insert rule {family} {table} {name} {way} \"{bridge}\" accept")
             });
-            let rules = rules.collect_vec();
+            let rules: Vec<_> = rules.collect();
             warnings.push(dropped(
                 &format!("chain {name} of table {family} {table}"),
                 &format!("nft '{}'", rules.join("; ")),
@@ -145,7 +143,7 @@ impl Core {
             let rules = Self::ways(&self.bridges(), '+').into_iter().map(|(way, bridge)| {
                 format!("{program} -I FORWARD {} {bridge} -j ACCEPT", if way { "-i" } else { "-o" })
             });
-            let rules = rules.collect_vec();
+            let rules: Vec<_> = rules.collect();
             warnings.push(dropped(program, &rules.join(" && ")));
         }
         if let Some(problem) = &self.distrusted {
@@ -163,7 +161,7 @@ impl Core {
     fn ways(bridges: &[String], any: char) -> Vec<(bool, String)> {
         let others = bridges.iter().filter(|name| !name.starts_with(BRIDGE_PREFIX)).cloned();
         let names = std::iter::once(format!("{BRIDGE_PREFIX}{any}")).chain(others);
-        names.flat_map(|name| [(true, name.clone()), (false, name)]).collect_vec()
+        names.flat_map(|name| [(true, name.clone()), (false, name)]).collect()
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hoist_proto::spec::{PortSpec, Protocol, PublishedPort};
-use hoist_toolbox::Collect;
 use nix::errno::Errno;
 
 use super::mesh_file::MeshFiles;
@@ -103,13 +102,13 @@ impl Core {
 
     /// Closes the ports that are not in `wanted`: their services were removed while no daemon ran.
     pub(super) fn keep_mesh_ports(&mut self, wanted: &HashSet<(Protocol, u16)>) -> Result<(), Error> {
-        let gone = self.mesh.forwards.keys().filter(|key| !wanted.contains(key)).copied().collect_vec();
+        let gone: Vec<_> = self.mesh.forwards.keys().filter(|key| !wanted.contains(key)).copied().collect();
         if gone.is_empty() { Ok(()) } else { self.change_mesh_ports(Vec::new(), &gone) }
     }
 
     /// Removes the machines that are not in `wanted`: they left the cluster while no daemon ran.
     pub(super) fn keep_machines(&mut self, network: &Network, wanted: &[Machine]) -> Result<(), Error> {
-        let gone = self.mesh.machines.iter().filter(|machine| !wanted.contains(machine)).copied().collect_vec();
+        let gone: Vec<_> = self.mesh.machines.iter().filter(|machine| !wanted.contains(machine)).copied().collect();
         self.change_machines(network, &[], &gone)
     }
 
@@ -135,7 +134,7 @@ impl Core {
             let marks = self.rtnl.marked_rules(v6, BACK).map_err(refused("list routing rules"))?;
             rules.extend(marks.into_iter().map(|mark| back(v6, mark, None)));
         }
-        let ports = self.mesh.forwards.keys().copied().collect_vec();
+        let ports: Vec<_> = self.mesh.forwards.keys().copied().collect();
         let mut result = self.change_mesh_ports(Vec::new(), &ports);
         let machines = self.mesh_machines();
         let forgotten = self.change_firewall(|f| f.set_mesh_machines(&machines, false));
@@ -152,7 +151,7 @@ impl Core {
     pub(super) fn mend_mesh(&mut self) -> Result<(), Error> {
         let meshes = self.networks.values().filter(|net| net.network.overlay.is_some_and(|overlay| overlay.mesh));
         let meshes: Vec<Network> =
-            meshes.filter(|net| matches!(net.kind, Kind::Bridge(_))).map(|net| net.network.clone()).collect_vec();
+            meshes.filter(|net| matches!(net.kind, Kind::Bridge(_))).map(|net| net.network.clone()).collect();
         let mut result = Ok(());
         for network in meshes {
             for subnet in network.subnets.iter().map(|own| own.subnet) {
@@ -248,7 +247,7 @@ impl Core {
 
     /// Removes the rules that an earlier daemon left for machines that are no longer known.
     pub(super) fn sweep_machines(&mut self) -> Result<(), Error> {
-        let known: Vec<u32> = self.mesh.machines.iter().filter_map(|machine| mark(machine.address)).collect_vec();
+        let known: Vec<u32> = self.mesh.machines.iter().filter_map(|machine| mark(machine.address)).collect();
         let mut result = Ok(());
         for v6 in [false, true] {
             let marks = self.rtnl.marked_rules(v6, BACK).map_err(refused("list routing rules"))?;
@@ -274,12 +273,12 @@ impl Core {
                 self.forget_connections(&ports);
             }
         }
-        let mut open: Vec<(Protocol, u16)> = set.iter().map(|forward| (forward.protocol, forward.port)).collect_vec();
+        let mut open: Vec<(Protocol, u16)> = set.iter().map(|forward| (forward.protocol, forward.port)).collect();
         for forward in set {
             self.mesh.forwards.insert((forward.protocol, forward.port), forward);
         }
         let waiting = self.mesh.forwards.keys().filter(|key| !self.mesh.held.contains_key(*key) && !open.contains(key));
-        let waiting = waiting.copied().collect_vec();
+        let waiting: Vec<_> = waiting.copied().collect();
         open.extend(waiting);
         let mut result = Ok(());
         for key in open {
@@ -308,7 +307,7 @@ impl Core {
     /// Returns all port forwards of the mesh that belong in the firewall's table, for writing it again.
     pub(super) fn mesh_forwards(&self) -> Vec<MeshForward> {
         let held = self.mesh.forwards.iter().filter(|(key, _)| self.mesh.held.contains_key(*key));
-        held.map(|(_, forward)| forward.clone()).collect_vec()
+        held.map(|(_, forward)| forward.clone()).collect()
     }
 
     pub(super) fn mesh_machines(&self) -> Vec<Machine> {
@@ -317,7 +316,7 @@ impl Core {
 
     pub(super) fn mesh_bridges(&self) -> Vec<String> {
         let meshes = self.networks.values().filter(|net| net.network.overlay.is_some_and(|overlay| overlay.mesh));
-        meshes.filter_map(|net| net.network.bridge.clone()).collect_vec()
+        meshes.filter_map(|net| net.network.bridge.clone()).collect()
     }
 
     /// Makes a container respond over the mesh to everything that arrives over it, whichever network has the default

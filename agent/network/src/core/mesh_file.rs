@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::Protocol;
+use hoist_toolbox::Replace;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Replace};
 
 use crate::firewall::{Machine, MeshForward};
 
@@ -43,7 +43,7 @@ impl MeshFiles {
         let ports = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("port-"));
         let ports = ports.filter_map(|entry| json::from_slice(&std::fs::read(entry.path()).ok()?).ok());
         let machines = std::fs::read(self.0.join(MACHINES)).unwrap_or_default();
-        (ports.collect_vec(), json::from_slice(&machines).unwrap_or_default())
+        (ports.collect(), json::from_slice(&machines).unwrap_or_default())
     }
 
     pub(super) fn clear(&self) {

@@ -20,12 +20,10 @@ mod route;
 mod secure;
 mod sysctl;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
-
-use hoist_toolbox::{Collect, Order, SortedMap, SortedSet};
 
 use self::overlay::Tunnel;
 use crate::dns::{Directory, ResolverSockets, Server};
@@ -52,7 +50,7 @@ pub(crate) struct Core {
     firewall: Firewall,
     /// Opened when it is first needed.
     connections: Option<Connections>,
-    networks: SortedMap<String, Net>,
+    networks: BTreeMap<String, Net>,
     containers: HashMap<String, Container>,
     ports: Ports,
     pool: Pool,
@@ -63,7 +61,7 @@ pub(crate) struct Core {
     /// The encrypted connections to other machines, while there are encrypted networks.
     secure: Option<Secure>,
     /// IDs of restored encrypted networks for which the cluster has not named the other machines yet.
-    untold: SortedSet<String>,
+    untold: BTreeSet<String>,
     /// The reason why firewalld does not let the bridges' packets pass.
     distrusted: Option<String>,
     place: Place,
@@ -146,7 +144,7 @@ impl Core {
             rtnl,
             firewall,
             connections: None,
-            networks: SortedMap::new(),
+            networks: BTreeMap::new(),
             containers: HashMap::new(),
             ports: Ports::new(options.ports, options.relays, place.clone()),
             pool: Pool::start(options.ready_sandboxes).map_err(open)?,
@@ -154,7 +152,7 @@ impl Core {
             mesh: mesh::Mesh::default(),
             key: PrivateKey::random(),
             secure: None,
-            untold: SortedSet::new(),
+            untold: BTreeSet::new(),
             distrusted: None,
             place,
             uplink,
@@ -187,8 +185,8 @@ impl Core {
     }
 
     pub(crate) fn list(&self) -> Vec<Network> {
-        let mut all = self.networks.values().map(|n| n.network.clone()).collect_vec();
-        all.order_by(|a, b| a.spec.name.cmp(&b.spec.name));
+        let mut all: Vec<_> = self.networks.values().map(|n| n.network.clone()).collect();
+        all.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
         all
     }
 

@@ -3,7 +3,6 @@
 use std::collections::{HashMap, HashSet};
 
 use hoist_proto::spec::NetworkSpec;
-use hoist_toolbox::{Collect, Order};
 
 use super::{Bridge, Core, Kind, Net, bridge, refused, sysctl};
 use crate::error::{Error, short};
@@ -144,11 +143,11 @@ impl Core {
             .values()
             .filter_map(|c| c.record.endpoints.iter().find(|e| e.network == network.id))
             .map(|e| short(&self.name_of(&e.container)).to_owned())
-            .collect_vec();
+            .collect();
         let from = |n: &&Net| n.network.spec.config_from.as_ref() == Some(&network.spec.name);
         users.extend(self.networks.values().filter(from).map(|n| format!("network {}", n.network.spec.name)));
         if !users.is_empty() {
-            users.order();
+            users.sort();
             return Err(Error::InUse { name: network.spec.name, containers: users });
         }
         // The file is removed first, so that a partly removed network is not restored later.

@@ -4,12 +4,11 @@
 //! container finds its own machine's gateway. The cluster tells which machines the tunnel leads to; this is never
 //! learned from packets.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 
 use hoist_proto::id::ServiceId;
 use hoist_proto::spec::VirtualService;
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use super::secure::{Machines, change_encrypted};
 use super::{Core, Kind, bridge, refused, refused_batch};
@@ -38,7 +37,7 @@ pub(super) struct Tunnel {
     pub(super) peers: HashMap<String, Peer>,
     pub(super) services: HashMap<ServiceId, VirtualService>,
     /// For each service, the ids of the peers that accept new connections.
-    pub(super) serving: HashMap<String, SortedSet<String>>,
+    pub(super) serving: HashMap<String, BTreeSet<String>>,
     /// The entries that the kernel has.
     told: Told,
 }
@@ -48,7 +47,7 @@ pub(super) struct Tunnel {
 struct Changes {
     steps: Vec<Step>,
     /// Services whose members have changed.
-    unbalanced: SortedSet<String>,
+    unbalanced: BTreeSet<String>,
     machines: Machines,
 }
 
@@ -58,10 +57,10 @@ struct Told {
     /// Whether machines are reached through the encrypted tunnel, by their inner addresses.
     encrypted: bool,
     /// For each link address, the machine on which it is.
-    forwards: SortedMap<MacAddress, IpAddr>,
-    neighbours: SortedMap<IpAddr, MacAddress>,
+    forwards: BTreeMap<MacAddress, IpAddr>,
+    neighbours: BTreeMap<IpAddr, MacAddress>,
     /// The machine's own neighbours on the routing mesh's network: for each container, the link address of its machine.
-    hosts: SortedMap<IpAddr, MacAddress>,
+    hosts: BTreeMap<IpAddr, MacAddress>,
 }
 
 /// A request to the kernel.
@@ -144,7 +143,7 @@ impl Tunnel {
 
     /// Returns the keys of all peers' machines, once for each peer.
     pub(super) fn keys(&self) -> Vec<NodeKey> {
-        self.peers.values().filter_map(|peer| self.encrypted_machine(peer)).map(|(key, _)| key).collect_vec()
+        self.peers.values().filter_map(|peer| self.encrypted_machine(peer)).map(|(key, _)| key).collect()
     }
 }
 
@@ -337,11 +336,11 @@ impl Core {
         let network = self.find(name)?.network.clone();
         let tunnel = tunnel(self.networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
         let ids: HashSet<&str> = all.iter().map(|peer| peer.id.as_str()).collect();
-        let gone: Vec<String> = tunnel.peers.keys().filter(|id| !ids.contains(id.as_str())).cloned().collect_vec();
+        let gone: Vec<String> = tunnel.peers.keys().filter(|id| !ids.contains(id.as_str())).cloned().collect();
         let is_mesh = network.overlay.is_some_and(|overlay| overlay.mesh);
         if is_mesh {
             // Before the new ones are added, as one of them may have the address of a machine that has left.
-            self.keep_machines(&network, &all.iter().filter_map(machine).collect_vec())?;
+            self.keep_machines(&network, &all.iter().filter_map(machine).collect::<Vec<_>>())?;
         }
         self.change_peers(&network.id, all, &gone)?;
         if is_mesh {
@@ -360,7 +359,7 @@ impl Core {
         let network = self.find(network)?.network.clone();
         let Self { networks, directory, .. } = self;
         let tunnel = tunnel(networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
-        let mut unbalanced = SortedSet::new();
+        let mut unbalanced = BTreeSet::new();
         let (mut withdrawn, mut closed) = (Vec::new(), Vec::new());
         for id in gone {
             if let Some(service) = tunnel.services.remove(id.as_str()) {
@@ -393,7 +392,7 @@ impl Core {
         let tunnel = tunnel(self.networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
         let ids: HashSet<&str> = all.iter().map(|service| service.service.as_str()).collect();
         let gone: Vec<String> =
-            tunnel.services.keys().filter(|id| !ids.contains(id.as_str())).map(ToString::to_string).collect_vec();
+            tunnel.services.keys().filter(|id| !ids.contains(id.as_str())).map(ToString::to_string).collect();
         let ports = all.iter().flat_map(|service| &service.ports).map(|port| (port.protocol, port.published)).collect();
         let changed = self.change_services(&network.id, all, &gone);
         let is_mesh = network.overlay.is_some_and(|overlay| overlay.mesh);
@@ -407,7 +406,7 @@ impl Core {
         let mut wanted = Told { encrypted: tunnel.told.encrypted, ..Told::default() };
         tunnel.peers.values().for_each(|peer| wanted.come(peer, &mut Vec::new()));
         let stale = tunnel.told.neighbours.iter().filter(|(a, _)| !wanted.neighbours.contains_key(a));
-        let mut steps: Vec<Step> = stale.map(|(a, mac)| Step::NoNeighbour(*a, *mac)).collect_vec();
+        let mut steps: Vec<Step> = stale.map(|(a, mac)| Step::NoNeighbour(*a, *mac)).collect();
         let stale = tunnel.told.forwards.iter().filter(|(mac, _)| !wanted.forwards.contains_key(mac));
         steps.extend(stale.map(|(mac, node)| Step::NoForward(*mac, *node)));
         let stale = tunnel.told.hosts.iter().filter(|(a, _)| !wanted.hosts.contains_key(a));

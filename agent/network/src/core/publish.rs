@@ -1,7 +1,6 @@
 //! Publishes containers' ports on the host.
 
 use hoist_proto::spec::{PortSpec, Protocol, PublishedPort};
-use hoist_toolbox::Collect;
 use nix::errno::Errno;
 
 use super::{Core, Kind, refused};
@@ -66,7 +65,7 @@ impl Core {
     /// Makes the kernel forget connections to these UDP ports, because it would continue to send their packets to the
     /// previous container. A failure only affects old clients for a while, and must not prevent a start.
     pub(super) fn forget_connections(&mut self, ports: &[PublishedPort]) {
-        let udp: Vec<u16> = ports.iter().filter(|p| p.protocol == Protocol::Udp).map(|p| p.host_port).collect_vec();
+        let udp: Vec<u16> = ports.iter().filter(|p| p.protocol == Protocol::Udp).map(|p| p.host_port).collect();
         if udp.is_empty() {
             return;
         }
@@ -121,5 +120,5 @@ impl Core {
 }
 
 pub(super) fn forwards(ports: &[PublishedPort], target: &Target) -> Vec<Forward> {
-    ports.iter().filter_map(|p| Some(Forward::new(p, target.for_host(p.host_ip)?))).collect_vec()
+    ports.iter().filter_map(|p| Some(Forward::new(p, target.for_host(p.host_ip)?))).collect()
 }

@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 use hoist_proto::spec::{IpamPool, NetworkSpec};
-use hoist_toolbox::Collect;
 
 use super::endpoint::{pools, set_port};
 use super::network::{bridge_of, is_direct};
@@ -54,7 +53,7 @@ impl Core {
         // The predefined networks need the table when they are created. The ports of running containers stay in it:
         // to restore a thousand of them takes seconds.
         let records = self.store.load_records()?;
-        let ports = records.iter().flat_map(|record| forwards(&record.ports, &self.target(record))).collect_vec();
+        let ports = records.iter().flat_map(|record| forwards(&record.ports, &self.target(record))).collect();
         if let Err(error) = self.write_firewall(ports) {
             tracing::warn!(%error, "published ports are closed until their containers are restored");
             self.rebuild_firewall()?;
@@ -93,8 +92,7 @@ impl Core {
 
     /// Writes all firewall rules again, in a single step.
     pub(super) fn replace_firewall(&mut self) -> Result<(), Refusal> {
-        let ports =
-            self.containers.values().flat_map(|c| forwards(&c.record.ports, &self.target(&c.record))).collect_vec();
+        let ports = self.containers.values().flat_map(|c| forwards(&c.record.ports, &self.target(&c.record))).collect();
         self.write_firewall(ports)
     }
 
@@ -104,7 +102,7 @@ impl Core {
             .values()
             .filter(|n| matches!(n.kind, Kind::Bridge(_)))
             .map(|n| bridge_of(n).rules.clone())
-            .collect_vec();
+            .collect();
         let mesh =
             MeshRules { bridges: self.mesh_bridges(), machines: self.mesh_machines(), forwards: self.mesh_forwards() };
         self.firewall.replace(&bridges, &ports, &mesh)
@@ -255,7 +253,7 @@ impl Core {
     /// and bridges whose network was never saved.
     pub(crate) fn reconcile(&mut self, live: &[String]) -> Result<(), Error> {
         let live: HashSet<&str> = live.iter().map(String::as_str).collect();
-        let dead: Vec<String> = self.containers.keys().filter(|c| !live.contains(c.as_str())).cloned().collect_vec();
+        let dead: Vec<String> = self.containers.keys().filter(|c| !live.contains(c.as_str())).cloned().collect();
         let mut result = Ok(());
         for container in dead {
             result = result.and(self.release(&container));

@@ -5,8 +5,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use hoist_toolbox::{Collect, DeserializeFields};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::model::{Endpoint, Peer};
 use crate::options::DnsOptions;
@@ -19,7 +18,7 @@ pub(crate) struct Directory {
     rotation: AtomicUsize,
 }
 
-#[derive(Debug, Clone, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct State {
     /// By network id.
     zones: HashMap<String, Zone>,
@@ -30,7 +29,7 @@ pub(super) struct State {
     links: HashMap<String, Vec<Link>>,
 }
 
-#[derive(Debug, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct Link {
     network: String,
     /// In lower case, like `name`.
@@ -38,7 +37,7 @@ struct Link {
     name: String,
 }
 
-#[derive(Debug, Clone, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Zone {
     network_name: String,
     /// In lower case.
@@ -47,7 +46,7 @@ struct Zone {
     addresses: HashMap<IpAddr, String>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
     container: String,
     addresses: Vec<IpAddr>,
@@ -97,7 +96,7 @@ impl Directory {
         zone.network_name.clone_from(&endpoint.network_name);
         let v4 = endpoint.ipv4.map(|(a, _)| IpAddr::V4(a));
         let v6 = endpoint.ipv6.map(|(a, _)| IpAddr::V6(a));
-        let addresses: Vec<IpAddr> = v4.into_iter().chain(v6).collect_vec();
+        let addresses: Vec<IpAddr> = v4.into_iter().chain(v6).collect();
         let entry = Entry { container: endpoint.container.clone(), addresses };
         for name in &endpoint.names {
             zone.names.entry(name.to_ascii_lowercase()).or_default().push(entry.clone());
@@ -194,9 +193,9 @@ impl Directory {
         // A container's own alias takes precedence over names that are visible to all.
         let links = state.links.get(container).into_iter().flatten().filter(|link| link.alias == name);
         let linked = links.filter_map(|link| state.zones.get(&link.network)?.names.get(&link.name));
-        let mut entries: Vec<&Entry> = linked.flatten().collect_vec();
+        let mut entries: Vec<&Entry> = linked.flatten().collect();
         if entries.is_empty() {
-            entries = zones().filter_map(|z| z.names.get(&name)).flatten().collect_vec();
+            entries = zones().filter_map(|z| z.names.get(&name)).flatten().collect();
         }
         if entries.is_empty() {
             let qualified = |z: &Zone| {
@@ -204,7 +203,7 @@ impl Directory {
                 let (host, rest) = (name.get(..host)?, name.get(host..)?);
                 (rest.starts_with('.') && rest[1..].eq_ignore_ascii_case(network)).then(|| host.to_owned())
             };
-            entries = zones().filter_map(|z| z.names.get(&qualified(z)?)).flatten().collect_vec();
+            entries = zones().filter_map(|z| z.names.get(&qualified(z)?)).flatten().collect();
         }
         if entries.is_empty() {
             return Lookup::Unknown;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
-use hoist_toolbox::task;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
@@ -149,7 +148,7 @@ async fn within<T: Send + 'static>(
     f: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let namespace = namespace.cloned();
-    let made = task::spawn_blocking(move || match namespace {
+    let made = tokio::task::spawn_blocking(move || match namespace {
         Some(namespace) => netns::within(namespace.as_fd(), f),
         None => f(),
     });

@@ -4,14 +4,14 @@
 //! That process binds its own sockets beside those of the daemon, and redirects port 53 to them ([`socket`]). The next
 //! daemon does the same, so that no query is refused in between.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::directory::{Directory, State};
 use super::server::{Scope, Server, Shared};
@@ -23,10 +23,10 @@ use crate::options::DnsOptions;
 use crate::store::Store;
 
 /// The name servers of this process, by their addresses in memory.
-static RUNNING: Mutex<SortedMap<usize, Arc<Shared>>> = Mutex::new(SortedMap::new());
+static RUNNING: Mutex<BTreeMap<usize, Arc<Shared>>> = Mutex::new(BTreeMap::new());
 
 /// What the daemon knows about names, and the containers that ask for them.
-#[derive(Debug, Default, Serialize, DeserializeFields)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Names {
     resolv_conf: std::path::PathBuf,
     servers: Vec<std::net::IpAddr>,
@@ -34,7 +34,7 @@ pub struct Names {
     clients: Vec<Client>,
 }
 
-#[derive(Debug, Serialize, DeserializeFields)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Client {
     container: String,
     dns: DnsConfig,
@@ -70,7 +70,7 @@ impl Names {
         let directory = Directory::with(self.options(), self.state);
         let mut clients = self.clients;
         for record in store.load_records()? {
-            let named = record.endpoints.iter().filter(|endpoint| endpoint.interface.is_some()).collect_vec();
+            let named: Vec<_> = record.endpoints.iter().filter(|endpoint| endpoint.interface.is_some()).collect();
             named.iter().for_each(|endpoint| directory.join(endpoint));
             directory.set_healthy(&record.container, !record.unhealthy);
             if record.sandbox && !named.is_empty() {
@@ -99,7 +99,7 @@ impl Names {
     #[must_use]
     pub fn now() -> Option<Self> {
         let running: Vec<Arc<Shared>> =
-            RUNNING.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect_vec();
+            RUNNING.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect();
         let directory = running.first()?.directory.clone();
         let client = |scope: Arc<Scope>| Client {
             container: scope.container.clone(),
@@ -111,7 +111,7 @@ impl Names {
             resolv_conf: directory.options.resolv_conf.clone(),
             servers: directory.options.servers.clone(),
             state: directory.copy(),
-            clients: running.iter().map(|server| client(server.scope())).collect_vec(),
+            clients: running.iter().map(|server| client(server.scope())).collect(),
         })
     }
 

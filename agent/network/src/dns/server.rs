@@ -6,7 +6,6 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use hickory_proto::op::Message;
-use hoist_toolbox::task::InSet;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
@@ -68,8 +67,8 @@ impl Server {
         let shared = Arc::new(Shared { directory, scope: RwLock::new(Arc::new(scope)) });
         super::keep::note(&shared);
         let mut tasks = JoinSet::new();
-        tasks.start(datagrams(shared.clone(), Arc::new(udp)));
-        tasks.start(connections(shared.clone(), tcp));
+        tasks.spawn(datagrams(shared.clone(), Arc::new(udp)));
+        tasks.spawn(connections(shared.clone(), tcp));
         Ok(Self { shared, _tasks: tasks })
     }
 
@@ -108,7 +107,7 @@ async fn datagrams(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
             }
             Action::Forward(fallback) if waiting.len() < WAITING => {
                 let (socket, shared, query) = (socket.clone(), shared.clone(), query.to_vec());
-                waiting.start(async move {
+                waiting.spawn(async move {
                     let options = &shared.directory.options;
                     let reply = forward::forward(&scope, options, &query, fallback, Transport::Datagram).await;
                     let _ = socket.send_to(&reply, client).await;
@@ -128,7 +127,7 @@ async fn connections(shared: Arc<Shared>, listener: TcpListener) {
         };
         match accepted {
             Ok((stream, _)) => {
-                open.start(connection(shared.clone(), stream));
+                open.spawn(connection(shared.clone(), stream));
             }
             // No file descriptor is free, so let the waiting clients wait a little longer.
             Err(_) => tokio::time::sleep(PAUSE).await,

@@ -13,8 +13,6 @@
 use std::io;
 use std::net::IpAddr;
 
-use hoist_toolbox::Collect;
-
 use super::elements::Element;
 use super::expression::{Base, Meta, R0, VERDICT};
 use super::objects::{self, MAP, Set};
@@ -184,7 +182,7 @@ fn put(t: &mut Transaction, one: &Virtual) {
         let all: Vec<Element> = (0_u32..)
             .zip(&one.backends)
             .map(|(number, backend)| Element::to_value(number.to_ne_bytes().into(), octets(*backend)))
-            .collect_vec();
+            .collect();
         objects::change_elements(t, TABLE, &map, &all, true);
         let count = u32::try_from(one.backends.len()).unwrap_or(u32::MAX);
         let family = if v6 { libc::NFPROTO_IPV6 } else { libc::NFPROTO_IPV4 } as u8;

@@ -8,8 +8,6 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use hoist_toolbox::Collect;
-
 use super::iptables::BRIDGE_PREFIX;
 
 /// The name of firewalld's nftables table.
@@ -38,13 +36,13 @@ pub(crate) fn trust(bridges: &[String]) -> io::Result<()> {
 
 /// Returns the command with which an administrator can do the same.
 pub(crate) fn remedy(bridges: &[String]) -> String {
-    let flags: Vec<String> = names(bridges).iter().map(|name| format!("--add-interface={name}")).collect_vec();
+    let flags: Vec<String> = names(bridges).iter().map(|name| format!("--add-interface={name}")).collect();
     format!("firewall-cmd --zone={ZONE} {}", flags.join(" "))
 }
 
 fn names(bridges: &[String]) -> Vec<String> {
     let others = bridges.iter().filter(|name| !name.starts_with(BRIDGE_PREFIX)).cloned();
-    std::iter::once(format!("{BRIDGE_PREFIX}+")).chain(others).collect_vec()
+    std::iter::once(format!("{BRIDGE_PREFIX}+")).chain(others).collect()
 }
 
 /// A connection to the system's message bus.
@@ -141,7 +139,7 @@ impl Message {
     fn strings(&self) -> Vec<String> {
         let mut reader = Reader { bytes: &self.body, at: 0 };
         if self.signature.starts_with('s') {
-            return reader.string().into_iter().collect_vec();
+            return reader.string().into_iter().collect();
         }
         if !self.signature.starts_with("as") {
             return Vec::new();

@@ -5,7 +5,6 @@
 //! calls a chain of Hoist's that accepts packets from and to Hoist's bridges. Hoist's own table still decides which
 //! ports are open. The rules have the same form as those of iptables, so that iptables can list, save and remove them.
 
-use hoist_toolbox::{Collect, Order};
 use nix::errno::Errno;
 
 use super::expression::{Meta, R0, Rule, Verdict};
@@ -113,11 +112,11 @@ impl Firewall {
     pub(crate) fn passes(&mut self, chain: &ForwardChain, bridges: &[String]) -> Result<bool, Refusal> {
         let name = |value: &[u8]| value.split(|byte| *byte == 0).next().unwrap_or_default().to_vec();
         let rules = self.rules(chain.family, &chain.table, &chain.name)?;
-        let accepted = rules
+        let accepted: Vec<_> = rules
             .into_iter()
             .filter(|rule| rule.accepts)
             .filter_map(|rule| rule.compares.map(|(key, value)| (key, name(&value))))
-            .collect_vec();
+            .collect();
         Ok(comparisons(bridges).iter().all(|(key, value)| accepted.contains(&(*key, name(value)))))
     }
 
@@ -153,12 +152,12 @@ impl Firewall {
 /// for each of the others.
 fn comparisons(bridges: &[String]) -> Vec<(u32, Vec<u8>)> {
     let mut names = vec![BRIDGE_PREFIX.as_bytes().to_vec()];
-    let mut others = bridges.iter().filter(|name| !name.starts_with(BRIDGE_PREFIX)).collect_vec();
-    others.order();
+    let mut others: Vec<_> = bridges.iter().filter(|name| !name.starts_with(BRIDGE_PREFIX)).collect();
+    others.sort();
     // The trailing zero makes the comparison cover the whole name, not only its beginning.
     names.extend(others.into_iter().map(|name| [name.as_bytes(), b"\0"].concat()));
     let both = |name: Vec<u8>| [(Meta::InName as u32, name.clone()), (Meta::OutName as u32, name)];
-    names.into_iter().flat_map(both).collect_vec()
+    names.into_iter().flat_map(both).collect()
 }
 
 fn attribute(bytes: &[u8], kind: u16) -> Option<&[u8]> {

@@ -3,7 +3,6 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsRawFd;
 
-use hoist_toolbox::Collect;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 
 use super::iptables::BRIDGE_PREFIX;
@@ -63,7 +62,7 @@ const FAMILIES: [Family; 2] = [
 
 /// Returns the old programs whose `FORWARD` chain drops containers' packets.
 pub(crate) fn dropping() -> Vec<&'static str> {
-    FAMILIES.iter().filter(|family| drops(family).unwrap_or(false)).map(|family| family.name).collect_vec()
+    FAMILIES.iter().filter(|family| drops(family).unwrap_or(false)).map(|family| family.name).collect()
 }
 
 fn drops(family: &Family) -> Option<bool> {

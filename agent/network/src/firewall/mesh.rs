@@ -12,7 +12,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use hoist_proto::spec::Protocol;
-use hoist_toolbox::{Collect, DeserializeFields};
+use serde::Deserialize;
 
 use super::elements::Element;
 use super::expression::{Base, Meta, R0, VERDICT};
@@ -34,7 +34,7 @@ const NEW: u32 = 1 << 3;
 const MACHINES_AT_ONCE: usize = 400;
 
 /// A port of every machine, and the destinations of connections to it.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, Deserialize)]
 pub(crate) struct MeshForward {
     pub(crate) protocol: Protocol,
     pub(crate) port: u16,
@@ -90,7 +90,7 @@ impl MeshForward {
         (0_u32..)
             .zip(own)
             .map(|(number, backend)| Element::to_value(number.to_ne_bytes().into(), value(backend)))
-            .collect_vec()
+            .collect()
     }
 }
 
@@ -110,7 +110,7 @@ pub(super) fn sets() -> [Set<'static>; 6] {
 }
 
 /// Another machine of the mesh.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, Deserialize)]
 pub(crate) struct Machine {
     /// Its own address on the mesh's network.
     pub(crate) address: IpAddr,
@@ -180,9 +180,9 @@ impl Firewall {
         for some in machines.chunks(MACHINES_AT_ONCE) {
             let mut t = Transaction::new(INET);
             let marked = some.iter().filter_map(|m| Some((MacAddress::standing_for(m.address), mark(m.address)?)));
-            let all: Vec<Element> = marked.map(|(mac, mark)| machine(mac, mark)).collect_vec();
+            let all: Vec<Element> = marked.map(|(mac, mark)| machine(mac, mark)).collect();
             let sources = |v6: bool| -> Vec<Element> {
-                some.iter().filter(|m| m.node.is_ipv6() == v6).map(|m| Element::address(m.node)).collect_vec()
+                some.iter().filter(|m| m.node.is_ipv6() == v6).map(|m| Element::address(m.node)).collect()
             };
             let sets = [(MESH_MACHINES, all), (MESH_SOURCES, sources(false)), (MESH_SOURCES6, sources(true))];
             for (set, elements) in &sets {

@@ -2,8 +2,6 @@
 
 use std::io;
 
-use hoist_toolbox::Collect;
-
 use super::elements::{Element, Forward};
 use super::expression::{Base, Meta, R0, Rule, VERDICT, Verdict, interface};
 use super::mesh::{Machine, MeshForward};
@@ -308,7 +306,7 @@ impl Firewall {
 
     fn put_forwards(&self, t: &mut Transaction, forwards: &[Forward], add: bool) {
         for map in [PORTS4, PORTS4_AT, PORTS6, PORTS6_AT] {
-            let elements = forwards.iter().filter(|f| f.map() == map).map(Forward::element).collect_vec();
+            let elements: Vec<_> = forwards.iter().filter(|f| f.map() == map).map(Forward::element).collect();
             self.elements(t, map, &elements, add);
         }
     }

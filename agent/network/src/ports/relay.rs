@@ -20,7 +20,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hoist_proto::spec::Protocol;
-use hoist_toolbox::task::InSet;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -97,9 +96,9 @@ impl Relay {
             _ => Socket::Udp(Arc::new(Incoming::new(socket)?)),
         };
         match &socket {
-            Socket::Tcp(listener) => task.start(connections(listener.clone(), target, place)),
-            Socket::Udp(incoming) => task.start(datagrams::carry(incoming.clone(), target)),
-            Socket::Callers(socket) => task.start(callers::carry(socket.clone(), target, place)),
+            Socket::Tcp(listener) => task.spawn(connections(listener.clone(), target, place)),
+            Socket::Udp(incoming) => task.spawn(datagrams::carry(incoming.clone(), target)),
+            Socket::Callers(socket) => task.spawn(callers::carry(socket.clone(), target, place)),
         };
         Ok(Self { target: sender, socket, _task: task })
     }
@@ -120,7 +119,7 @@ async fn connections(listener: Arc<TcpListener>, target: watch::Receiver<SocketA
         match accepted {
             Ok((caller, from)) => {
                 let target = *target.borrow();
-                open.start(connection(caller, from, target, place.clone()));
+                open.spawn(connection(caller, from, target, place.clone()));
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot accept a connection");

@@ -9,13 +9,13 @@
 mod kernel;
 mod user;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 use nix::errno::Errno;
 
 use self::kernel::Kernel;
@@ -60,9 +60,9 @@ pub(crate) struct Secure {
     /// The address to which packets must be sent; the kernel accepts packets to any address.
     local: Option<IpAddr>,
     link: Link,
-    peers: SortedMap<NodeKey, Far>,
+    peers: BTreeMap<NodeKey, Far>,
     /// Peers from an earlier daemon that the kernel still has, and that were not reported yet.
-    stale: SortedSet<NodeKey>,
+    stale: BTreeSet<NodeKey>,
     /// Whether this daemon has created it. Links that an earlier daemon has created use another tunnel, and must be
     /// replaced.
     pub(crate) fresh: bool,
@@ -103,7 +103,7 @@ impl Secure {
             port: device.port,
             local: None,
             link: Link::Kernel(kernel),
-            peers: SortedMap::new(),
+            peers: BTreeMap::new(),
             stale: device.peers.into_iter().collect(),
             fresh: false,
         };
@@ -132,7 +132,7 @@ impl Secure {
             Link::User(user)
         };
         let own = key.public();
-        let (peers, stale) = (SortedMap::new(), SortedSet::new());
+        let (peers, stale) = (BTreeMap::new(), BTreeSet::new());
         let local = (!by_kernel).then_some(ends.local);
         let mut secure = Self { namespace, rtnl, own, port: ends.port, local, link, peers, stale, fresh: true };
         secure.bring_up(ends)?;
@@ -175,7 +175,7 @@ impl Secure {
 
     /// Adds and removes containers on other machines. A machine stays as long as it has containers.
     pub(crate) fn change(&mut self, come: &[(NodeKey, IpAddr)], gone: &[NodeKey]) -> io::Result<()> {
-        let mut changed = SortedSet::new();
+        let mut changed = BTreeSet::new();
         for (key, address) in come.iter().filter(|(key, _)| *key != self.own) {
             let far = self.peers.entry(*key).or_insert_with(|| {
                 changed.insert(*key);
@@ -198,13 +198,13 @@ impl Secure {
             }
         }
         let endpoint = |key: &NodeKey| self.peers.get(key).map(|far| (*key, SocketAddr::new(far.address, self.port)));
-        let set = changed.iter().filter_map(endpoint).collect_vec();
+        let set: Vec<_> = changed.iter().filter_map(endpoint).collect();
         self.link.remove_peers(&lost).and(self.link.set_peers(&set))
     }
 
     /// Removes an earlier daemon's peers that were not reported again. Called once all networks are complete.
     pub(crate) fn forget_stale(&mut self) -> io::Result<()> {
-        let stale: Vec<NodeKey> = std::mem::take(&mut self.stale).into_iter().collect_vec();
+        let stale: Vec<NodeKey> = std::mem::take(&mut self.stale).into_iter().collect();
         self.link.remove_peers(&stale)
     }
 }

@@ -18,7 +18,6 @@ use boringtun::noise::handshake::parse_handshake_anon;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519;
-use hoist_toolbox::Collect;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
 use crate::key::{NodeKey, PrivateKey};
@@ -282,7 +281,7 @@ impl Shared {
     fn tick(&self, out: &mut [u8]) {
         self.limiter.reset_count();
         let all: Vec<Arc<Peer>> =
-            self.peers.read().unwrap_or_else(PoisonError::into_inner).by_key.values().cloned().collect_vec();
+            self.peers.read().unwrap_or_else(PoisonError::into_inner).by_key.values().cloned().collect();
         for peer in all {
             let mut state = peer.lock();
             let endpoint = state.endpoint;

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use hoist_toolbox::task::InSet;
 use nix::errno::Errno;
 use rustix::net::{RecvFlags, SendFlags};
 use tokio::io::Interest;
@@ -144,7 +143,7 @@ pub(super) async fn carry(device: Arc<Device>) {
             Ok(socket) => {
                 let _ = socket.send(datagram).await;
                 let (socket, used) = (Arc::new(socket), Arc::new(AtomicBool::new(false)));
-                answers.start(answer(device.clone(), conversation, socket.clone(), used.clone()));
+                answers.spawn(answer(device.clone(), conversation, socket.clone(), used.clone()));
                 known.insert(conversation, Socket { socket, used });
             }
             Err(error) => tracing::debug!(%error, to = %conversation.to, "cannot send a container's datagram"),

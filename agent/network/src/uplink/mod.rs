@@ -17,7 +17,6 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 use std::os::fd::AsFd as _;
 
-use hoist_toolbox::task::InSet;
 use nix::errno::Errno;
 use tokio::task::JoinSet;
 
@@ -106,8 +105,8 @@ impl Uplink {
     /// namespace.
     pub(crate) fn start(self) -> io::Result<JoinSet<()>> {
         let mut tasks = JoinSet::new();
-        tasks.start(streams::carry(tokio::net::TcpListener::from_std(self.listener)?));
-        tasks.start(datagrams::carry(datagrams::Device::new(self.end)?));
+        tasks.spawn(streams::carry(tokio::net::TcpListener::from_std(self.listener)?));
+        tasks.spawn(datagrams::carry(datagrams::Device::new(self.end)?));
         Ok(tasks)
     }
 }

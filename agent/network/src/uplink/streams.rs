@@ -4,7 +4,6 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
-use hoist_toolbox::task::InSet;
 use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -24,7 +23,7 @@ pub(super) async fn carry(listener: TcpListener) {
             Some(_) = open.join_next() => continue,
         };
         match accepted {
-            Ok((container, _)) => drop(open.start(connection(container))),
+            Ok((container, _)) => drop(open.spawn(connection(container))),
             Err(error) => {
                 tracing::debug!(%error, "cannot accept a container's connection");
                 tokio::time::sleep(PAUSE).await;

@@ -4,7 +4,6 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::path::Path;
 
-use hoist_toolbox::Collect;
 use rustix::fs::{CWD, Mode, OFlags};
 
 use super::devices::{ALL, Kind, Rule};
@@ -184,7 +183,7 @@ fn attached(cgroup: RawFd) -> io::Result<Vec<OwnedFd>> {
             // SAFETY: the kernel has just made this descriptor for us.
             Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
         })
-        .try_collect_vec()
+        .collect()
 }
 
 /// Attaches `program` to the cgroup `dir` before it detaches the previous programs, so that there are always rules in

@@ -1,6 +1,5 @@
 //! The devices that a container may use: a list of exceptions on v1, a BPF program on v2.
 
-use hoist_toolbox::Collect;
 use oci_spec::runtime::{LinuxDeviceCgroup, LinuxDeviceType};
 
 use super::{Cgroup, CgroupError, bpf, write};
@@ -91,7 +90,7 @@ pub(super) fn rules(spec: &[LinuxDeviceCgroup]) -> Result<Vec<Rule>, CgroupError
     }
     // Rules apply in their order, so an allowance counts unless something was denied after it.
     let allowed = rules.iter().rposition(|rule| !rule.allow).map_or(0, |denied| denied + 1);
-    let missing: Vec<Rule> = DEFAULTS.into_iter().filter(|rule| !rules[allowed..].contains(rule)).collect_vec();
+    let missing: Vec<Rule> = DEFAULTS.into_iter().filter(|rule| !rules[allowed..].contains(rule)).collect();
     rules.extend(missing);
     Ok(rules)
 }
@@ -136,7 +135,7 @@ fn v1_lines(rule: &Rule) -> Vec<(bool, String)> {
     kinds
         .iter()
         .map(|kind| (rule.allow, format!("{kind} {}:{} {letters}", number(rule.major), number(rule.minor))))
-        .collect_vec()
+        .collect()
 }
 
 #[cfg(test)]

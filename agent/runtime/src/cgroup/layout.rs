@@ -4,8 +4,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use hoist_toolbox::Collect;
-
 use super::CgroupPath;
 use super::v2::OUTSIDE;
 
@@ -124,10 +122,10 @@ impl Layout {
             hierarchy.mount = hierarchy.mount.join(own.trim_start_matches('/'));
             rustix::fs::access(&hierarchy.mount, rustix::fs::Access::WRITE_OK).ok()?;
             let controllers = std::fs::read_to_string(hierarchy.mount.join("cgroup.controllers")).ok()?;
-            hierarchy.controllers = controllers.split_whitespace().map(str::to_owned).collect_vec();
+            hierarchy.controllers = controllers.split_whitespace().map(str::to_owned).collect();
             Some(hierarchy)
         });
-        Self { hierarchies: found.into_iter().collect_vec() }
+        Self { hierarchies: found.into_iter().collect() }
     }
 
     fn detect() -> io::Result<Self> {
@@ -171,7 +169,7 @@ fn unified(mount: &Path, name: &str) -> io::Result<Hierarchy> {
     Ok(Hierarchy {
         mount: mount.to_owned(),
         name: name.to_owned(),
-        controllers: controllers.split_whitespace().map(str::to_owned).collect_vec(),
+        controllers: controllers.split_whitespace().map(str::to_owned).collect(),
         named: None,
         v2: true,
     })
@@ -181,7 +179,7 @@ fn unified(mount: &Path, name: &str) -> io::Result<Hierarchy> {
 fn legacy(list: &str) -> Option<Hierarchy> {
     let named = list.strip_prefix("name=");
     let controllers: Vec<String> =
-        if named.is_some() { Vec::new() } else { list.split(',').map(str::to_owned).collect_vec() };
+        if named.is_some() { Vec::new() } else { list.split(',').map(str::to_owned).collect() };
     let names = named.into_iter().chain([list]).chain(controllers.iter().map(String::as_str));
     let name = names.into_iter().find(|name| magic(&Path::new(ROOT).join(name)) == Some(libc::CGROUP_SUPER_MAGIC))?;
     Some(Hierarchy {

@@ -9,7 +9,6 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hoist_toolbox::Order;
 use oci_spec::runtime::LinuxResources;
 use rustix::fs::{CWD, Mode, OFlags};
 
@@ -245,7 +244,7 @@ impl Cgroup {
         };
         let mut pids = Vec::new();
         collect_procs(&dir, &mut pids)?;
-        pids.order();
+        pids.sort();
         pids.dedup();
         Ok(pids)
     }

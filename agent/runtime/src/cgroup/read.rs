@@ -1,8 +1,6 @@
 //! Reads the resource usage of a cgroup. The values of a controller that the host does not have stay zero.
 
-use std::path::Path;
-
-use hoist_toolbox::{Collect, SortedMap};
+use std::{collections::BTreeMap, path::Path};
 
 use super::stats::{BlkioStats, CgroupStats, CpuStats, DeviceIo, HugetlbStats, MemoryStats, PidsStats};
 use super::{Cgroup, CgroupError};
@@ -58,14 +56,14 @@ fn number(dir: &Path, file: &str) -> Option<u64> {
 }
 
 /// Parses lines that contain a name and a number.
-fn table(text: &str) -> SortedMap<String, u64> {
+fn table(text: &str) -> BTreeMap<String, u64> {
     text.lines()
         .filter_map(|line| line.split_once(' '))
         .filter_map(|(name, number)| Some((name.to_owned(), number.trim().parse().ok()?)))
         .collect()
 }
 
-fn entry(table: &SortedMap<String, u64>, name: &str) -> u64 {
+fn entry(table: &BTreeMap<String, u64>, name: &str) -> u64 {
     table.get(name).copied().unwrap_or(0)
 }
 
@@ -75,7 +73,7 @@ fn cpu_v1(dir: &Path) -> CpuStats {
         usage: number(dir, "cpuacct.usage").unwrap_or(0),
         user: number(dir, "cpuacct.usage_user").unwrap_or(0),
         system: number(dir, "cpuacct.usage_sys").unwrap_or(0),
-        per_cpu: per_cpu.split_whitespace().filter_map(|time| time.parse().ok()).collect_vec(),
+        per_cpu: per_cpu.split_whitespace().filter_map(|time| time.parse().ok()).collect(),
         ..CpuStats::default()
     }
 }
@@ -155,7 +153,7 @@ fn io_v2(text: &str) -> BlkioStats {
         }
         Some(device)
     };
-    BlkioStats { devices: text.lines().filter_map(device).collect_vec() }
+    BlkioStats { devices: text.lines().filter_map(device).collect() }
 }
 
 fn blkio_v1(dir: &Path) -> BlkioStats {
@@ -169,10 +167,10 @@ fn blkio_v1(dir: &Path) -> BlkioStats {
 
 /// Merges two lists of lines such as `8:0 Read 123`.
 fn merge_blkio_v1(bytes: &str, requests: &str) -> BlkioStats {
-    let mut devices: SortedMap<(u64, u64), DeviceIo> = SortedMap::new();
+    let mut devices: BTreeMap<(u64, u64), DeviceIo> = BTreeMap::new();
     for (text, counts_bytes) in [(bytes, true), (requests, false)] {
         for line in text.lines() {
-            let words: Vec<&str> = line.split_whitespace().collect_vec();
+            let words: Vec<&str> = line.split_whitespace().collect();
             let [number, operation, value] = words.as_slice() else { continue };
             let (Some((major, minor)), Ok(value)) = (device_number(number), value.parse()) else { continue };
             let device = devices.entry((major, minor)).or_default();
@@ -186,12 +184,12 @@ fn merge_blkio_v1(bytes: &str, requests: &str) -> BlkioStats {
             }
         }
     }
-    BlkioStats { devices: devices.into_values().collect_vec() }
+    BlkioStats { devices: devices.into_values().collect() }
 }
 
-fn hugetlb(dir: &Path, v2: bool) -> SortedMap<String, HugetlbStats> {
+fn hugetlb(dir: &Path, v2: bool) -> BTreeMap<String, HugetlbStats> {
     let suffix = if v2 { ".current" } else { ".usage_in_bytes" };
-    let mut pages = SortedMap::new();
+    let mut pages = BTreeMap::new();
     for entry_name in std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name()) {
         let size = entry_name
             .to_str()

@@ -1,6 +1,7 @@
 //! A container's resource usage, in the same form on v1 and v2.
 
-use hoist_toolbox::SortedMap;
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 /// The resource usage of a cgroup.
@@ -16,7 +17,7 @@ pub struct CgroupStats {
     /// Block devices.
     pub blkio: BlkioStats,
     /// Huge pages, by page size.
-    pub hugetlb: SortedMap<String, HugetlbStats>,
+    pub hugetlb: BTreeMap<String, HugetlbStats>,
 }
 
 /// Huge pages of one size, in bytes.
@@ -68,7 +69,7 @@ pub struct MemoryStats {
     /// Processes killed for lack of memory.
     pub oom_kills: u64,
     /// The contents of `memory.stat`, under the kernel's names.
-    pub stat: SortedMap<String, u64>,
+    pub stat: BTreeMap<String, u64>,
 }
 
 /// Processes and threads.

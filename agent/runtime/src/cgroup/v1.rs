@@ -4,15 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hoist_toolbox::Collect;
-
 use super::{CgroupError, CgroupPath, Hierarchy, read, write};
 
 /// Creates a cgroup and its missing parents; adds what it has created to `made`.
 pub(super) fn make(hierarchy: &Hierarchy, path: &CgroupPath, made: &mut Vec<PathBuf>) -> Result<(), CgroupError> {
     let full = hierarchy.directory(path);
     let mut dir = hierarchy.root().to_owned();
-    let parts: Vec<&str> = path.as_str().split('/').collect_vec();
+    let parts: Vec<&str> = path.as_str().split('/').collect();
     // The parent usually exists.
     if parts.len() > 1 {
         let there = match std::fs::create_dir(&full) {

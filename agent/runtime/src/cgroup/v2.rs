@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hoist_toolbox::{Collect, ids::Ids};
+use hoist_toolbox::ids::Ids;
 
 use super::{CgroupError, CgroupPath, Hierarchy, read, write};
 
@@ -28,10 +28,8 @@ pub(super) fn make(hierarchy: &Hierarchy, path: &CgroupPath, made: &mut Vec<Path
 /// Enables all of a cgroup's controllers for its children.
 fn enable_controllers(hierarchy: &Hierarchy, dir: &Path) -> Result<(), CgroupError> {
     let (available, enabled) = (read(&dir.join("cgroup.controllers"))?, read(&dir.join("cgroup.subtree_control"))?);
-    let missing: Vec<&str> = available
-        .split_whitespace()
-        .filter(|name| !enabled.split_whitespace().any(|other| other == *name))
-        .collect_vec();
+    let missing: Vec<&str> =
+        available.split_whitespace().filter(|name| !enabled.split_whitespace().any(|other| other == *name)).collect();
     if missing.is_empty() {
         return Ok(());
     }

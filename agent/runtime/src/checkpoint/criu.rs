@@ -1,6 +1,6 @@
 //! Finds and runs the program `criu`.
 
-use hoist_toolbox::DeserializeFields;
+use serde::Deserialize;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,7 +16,7 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 const LOG_MAX: u64 = 4 << 20;
 
 /// The program, and the search path for programs that it runs itself (`tar`).
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, Deserialize)]
 pub struct Criu {
     /// Its absolute path.
     program: PathBuf,

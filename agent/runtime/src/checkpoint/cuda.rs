@@ -4,8 +4,6 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use hoist_toolbox::Collect;
-
 use super::criu::Criu;
 use super::{CheckpointError, io_error};
 
@@ -40,7 +38,7 @@ pub(super) fn suspend(criu: &Criu, init: i32) -> Result<Suspended, CheckpointErr
 pub(super) fn resume_all(criu: &Criu, init: i32) -> Result<(), CheckpointError> {
     let Some(program) = program(criu) else { return Ok(()) };
     let pids = processes(init).into_iter().filter(|pid| state(&program, *pid).as_deref() == Some("checkpointed"));
-    Suspended { pids: pids.collect_vec(), program }.resume()
+    Suspended { pids: pids.collect(), program }.resume()
 }
 
 impl Suspended {
@@ -61,7 +59,7 @@ fn with_devices(init: i32) -> Vec<i32> {
         let fds = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
         fds.filter_map(|fd| std::fs::read_link(fd.path()).ok()).any(|file| file.starts_with("/dev/nvidiactl"))
     };
-    processes(init).into_iter().filter(open).collect_vec()
+    processes(init).into_iter().filter(open).collect()
 }
 
 /// Returns the first process and all its descendants.

@@ -1,16 +1,17 @@
 //! The manifest beside CRIU's images: the names under which CRIU was given resources from outside the container.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use hoist_toolbox::{DeserializeFields, SortedMap, json};
-use serde::Serialize;
+use hoist_toolbox::json;
+use serde::{Deserialize, Serialize};
 
 const FILE: &str = "hoist-checkpoint.json";
 const VERSION: u32 = 1;
 
 /// The resources that were named to CRIU for a dump.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Manifest {
     pub version: u32,
     /// The inodes of the pipes that were stdin, stdout and stderr.
@@ -21,11 +22,11 @@ pub(super) struct Manifest {
     pub network: bool,
     /// CRIU's images with their lengths in bytes: CRIU never returns if some of them are truncated.
     #[serde(default)]
-    images: SortedMap<String, u64>,
+    images: BTreeMap<String, u64>,
 }
 
 /// A mount whose source is on the host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct External {
     pub key: String,
     /// The mount point inside the container.
@@ -34,7 +35,7 @@ pub(super) struct External {
 
 impl Manifest {
     pub(super) fn new(streams: [Option<u64>; 3], mounts: Vec<External>, network: bool) -> Self {
-        Self { version: VERSION, streams, mounts, network, images: SortedMap::new() }
+        Self { version: VERSION, streams, mounts, network, images: BTreeMap::new() }
     }
 
     /// Writes the manifest. Must be called last: without the manifest the images are not a checkpoint.

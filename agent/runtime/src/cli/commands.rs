@@ -4,7 +4,6 @@ use std::io;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use hoist_toolbox::Collect;
 use nix::sys::signal::Signal;
 
 use super::args::{Cli, Command, Create, Exec, Kill, List, Run, TableOrJson};
@@ -178,7 +177,7 @@ fn list(cli: &Cli, runtime: &Runtime, options: &List) -> Outcome {
         let ids: String = records.iter().map(|record| format!("{}\n", record.id)).collect();
         print(&ids)?;
     } else if options.format == TableOrJson::Json {
-        let all = records.iter().map(|record| record.state_json(record.status())).collect_vec();
+        let all: Vec<_> = records.iter().map(|record| record.state_json(record.status())).collect();
         print(&format!("{}\n", serde_json::Value::Array(all)))?;
     } else {
         let rows = records.iter().map(|record| {

@@ -3,7 +3,7 @@
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use hoist_toolbox::{Collect, unit::go_duration};
+use hoist_toolbox::unit::go_duration;
 use rustix::event::{PollFd, PollFlags};
 use serde_json::{Value, json};
 
@@ -93,7 +93,7 @@ fn data(stats: &CgroupStats) -> Value {
                     move |(op, value)| json!({ "major": device.major, "minor": device.minor, "op": op, "value": value }),
                 )
             })
-            .collect_vec()
+            .collect()
     };
     let hugetlb: serde_json::Map<String, Value> = stats
         .hugetlb

@@ -1,6 +1,5 @@
 //! `features`: prints what this runtime supports (features.md).
 
-use hoist_toolbox::Collect;
 use oci_spec::runtime::LinuxSeccompAction as Action;
 use serde_json::{Value, json};
 
@@ -29,10 +28,10 @@ pub(super) fn features() -> Value {
         "ociVersionMin": "1.0.0",
         "ociVersionMax": "1.3.0",
         "hooks": ["prestart", "createRuntime", "createContainer", "startContainer", "poststart", "poststop"],
-        "mountOptions": options::names().collect_vec(),
+        "mountOptions": options::names().collect::<Vec<_>>(),
         "linux": {
             "namespaces": ["cgroup", "ipc", "mount", "network", "pid", "time", "user", "uts"],
-            "capabilities": caps::all().map(|cap| format!("CAP_{cap}")).collect_vec(),
+            "capabilities": caps::all().map(|cap| format!("CAP_{cap}")).collect::<Vec<_>>(),
             "cgroup": { "v1": true, "v2": true, "systemd": false, "systemdUser": false, "rdma": true },
             "seccomp": {
                 "enabled": crate::seccomp::native_arch().is_some(),

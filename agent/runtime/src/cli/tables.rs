@@ -3,13 +3,11 @@
 use std::fmt::Write as _;
 use std::process::Command;
 
-use hoist_toolbox::Collect;
-
 use crate::container::{Error, io_error};
 
 /// Formats columns that are as wide as their contents, three spaces apart.
 pub(super) fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
-    let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect_vec();
+    let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
     let mut text = String::new();
     for row in &rows {
         for (column, cell) in row.iter().enumerate() {
@@ -39,7 +37,7 @@ fn process(pid: i32) -> Option<[String; 6]> {
     let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
     let stat = read("stat")?;
     let (name, fields) = stat.rsplit_once(')')?;
-    let fields: Vec<&str> = fields.split_whitespace().collect_vec();
+    let fields: Vec<&str> = fields.split_whitespace().collect();
     let status = read("status")?;
     let uid = status.lines().find_map(|line| line.strip_prefix("Uid:"))?.split_whitespace().next()?;
     let ticks = fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?;

@@ -6,7 +6,6 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use hoist_toolbox::Collect;
 use rustix::event::{PollFd, PollFlags};
 use rustix::fs::OFlags;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
@@ -92,7 +91,7 @@ pub(crate) fn stay(launched: &Launched, signals: &Signals) -> io::Result<i32> {
             Err(rustix::io::Errno::INTR) => continue,
             Err(error) => return Err(error.into()),
         }
-        let ready: Vec<bool> = fds.iter().map(|fd| !fd.revents().is_empty()).collect_vec();
+        let ready: Vec<bool> = fds.iter().map(|fd| !fd.revents().is_empty()).collect();
         if ready[1] {
             while let Some(signal) = signals.next()? {
                 pass_on(signal, launched, terminal);

@@ -7,7 +7,6 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use hoist_toolbox::{Collect, Order};
 use oci_spec::runtime::{ContainerState, LinuxNamespace, LinuxNamespaceType, LinuxResources, Spec};
 
 use crate::cgroup::{Cgroup, CgroupError, CgroupPath};
@@ -150,11 +149,10 @@ impl Runtime {
     /// Returns all containers, ordered by id.
     pub(crate) fn list(&self) -> Result<Vec<Record>, Error> {
         let entries = std::fs::read_dir(&self.root).map_err(io_error(format!("read {}", self.root.display())))?;
-        let mut ids: Vec<String> =
-            entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect_vec();
-        ids.order();
+        let mut ids: Vec<String> = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        ids.sort();
         // Containers that are being created or deleted at this moment are left out.
-        Ok(ids.iter().filter_map(|id| self.record(id).ok()).collect_vec())
+        Ok(ids.iter().filter_map(|id| self.record(id).ok()).collect())
     }
 
     /// Sends a signal to the container's first process, or with `all` to all of its processes.

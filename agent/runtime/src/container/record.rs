@@ -5,10 +5,10 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use hoist_toolbox::Replace;
 use hoist_toolbox::json;
-use hoist_toolbox::{DeserializeFields, Replace};
 use oci_spec::runtime::{ContainerState, Spec, State, StateBuilder};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Error, io_error};
 use crate::cgroup::{Cgroup, CgroupPath};
@@ -46,7 +46,7 @@ impl fmt::Display for Status {
 }
 
 /// A container's record on disk.
-#[derive(Debug, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Record {
     /// The version of this file's format.

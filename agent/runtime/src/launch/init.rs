@@ -5,8 +5,6 @@
 use std::ffi::CStr;
 use std::io;
 
-use hoist_toolbox::Collect;
-
 use crate::sys;
 
 /// Where the kernel finds the command line of this process, and of those forked from it.
@@ -24,7 +22,7 @@ impl Title {
     pub(crate) fn own() -> io::Result<Self> {
         let stat = std::fs::read_to_string("/proc/self/stat")?;
         // The name in parentheses may contain anything; fields 48 and 49 of proc(5) come after it.
-        let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect_vec();
+        let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect();
         let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse().ok());
         match (field(48), field(49)) {
             (Some(start), Some(end)) if start != 0 && start < end => Ok(Self { start, end }),

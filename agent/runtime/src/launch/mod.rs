@@ -3,8 +3,8 @@
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::DeserializeFields;
 use oci_spec::runtime::{Process, Spec};
+use serde::Deserialize;
 
 pub(crate) mod child;
 mod error;
@@ -101,7 +101,7 @@ pub enum Stdio {
 }
 
 /// Size of a terminal in characters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, Deserialize)]
 pub struct TerminalSize {
     /// Height.
     pub rows: u16,

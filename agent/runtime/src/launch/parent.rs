@@ -5,7 +5,6 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use hoist_toolbox::ids::Ids;
-use hoist_toolbox::{Collect, Order};
 use oci_spec::runtime::{ContainerState, State, StateBuilder};
 use rustix::fs::{CWD, Mode, OFlags};
 
@@ -413,7 +412,7 @@ impl Borrowed {
             .join
             .iter()
             .map(|(kind, path)| Ok((*kind, path, open_namespace(*kind, path)?)))
-            .try_collect_vec::<_, LaunchError>()?;
+            .collect::<Result<_, LaunchError>>()?;
         for (kind, path, fd) in opened {
             // Root and working directory belong to the mount namespace, and a user namespace cannot be left.
             if kind == CLONE_NEWNS || kind == CLONE_NEWUSER || by_child && kind != CLONE_NEWPID {
@@ -425,7 +424,7 @@ impl Borrowed {
                 .step_with(|| format!("join the {} namespace {}", namespace_name(kind), path.display()))?;
         }
         // The user namespace first: it gives the rights to join the others.
-        borrowed.later.order_by_key(|(kind, _)| (*kind != CLONE_NEWUSER, *kind == CLONE_NEWNS));
+        borrowed.later.sort_by_key(|(kind, _)| (*kind != CLONE_NEWUSER, *kind == CLONE_NEWNS));
         if namespaces.creates(CLONE_NEWTIME) {
             borrowed.remember(CLONE_NEWTIME)?;
             sys::unshare(CLONE_NEWTIME).step("make a time namespace")?;

@@ -6,7 +6,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hoist_toolbox::{Collect, Order};
 use oci_spec::runtime::{Hooks, Linux, LinuxIdMapping, LinuxNamespaceType, LinuxResources, Spec};
 
 use super::LaunchError;
@@ -133,7 +132,7 @@ impl Plan {
                     path if path.is_absolute() && !path.as_os_str().as_bytes().contains(&0) => Ok(path.to_owned()),
                     _ => invalid(format!("{what}: {path:?} is not an absolute path")),
                 })
-                .try_collect_vec()
+                .collect()
         };
         let seccomp = match linux.seccomp() {
             Some(profile) => {
@@ -235,7 +234,7 @@ fn namespaces(linux: &Linux) -> Result<Namespaces, LaunchError> {
     if !found.time_offsets.is_empty() && !found.creates(CLONE_NEWTIME) {
         return invalid("linux.timeOffsets needs a new time namespace");
     }
-    found.time_offsets.order();
+    found.time_offsets.sort();
     Ok(found)
 }
 
@@ -253,7 +252,7 @@ pub(crate) fn id_ranges(list: &[LinuxIdMapping], what: &str) -> Result<Vec<IdRan
             }
             Ok(range)
         })
-        .try_collect_vec()
+        .collect()
 }
 
 fn propagation(word: Option<&str>) -> Result<Option<(u64, bool)>, LaunchError> {
@@ -309,7 +308,7 @@ fn sysctls(linux: &Linux, namespaces: &Namespaces) -> Result<Vec<(String, String
             }
         }
     }
-    list.order();
+    list.sort();
     Ok(list)
 }
 
@@ -343,6 +342,6 @@ fn net_devices(linux: &Linux, namespaces: &Namespaces) -> Result<Vec<(String, St
         }
         list.push((name.clone(), inside));
     }
-    list.order();
+    list.sort();
     Ok(list)
 }

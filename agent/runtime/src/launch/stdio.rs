@@ -4,7 +4,6 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use hoist_toolbox::Collect;
 use rustix::fs::OFlags;
 use rustix::pty::OpenptFlags;
 use rustix::termios::Winsize;
@@ -91,7 +90,7 @@ pub(crate) fn arrange(streams: Streams, pass: Vec<OwnedFd>) -> io::Result<()> {
     // Duplicate everything above the numbers that are about to be used. The originals may have those numbers
     // themselves, so they are not closed here: `execve` does that.
     let lift = |fds: Vec<OwnedFd>| -> io::Result<Vec<OwnedFd>> {
-        let lifted = fds.iter().map(|fd| sys::dup_above(fd, first_free)).try_collect_vec();
+        let lifted = fds.iter().map(|fd| sys::dup_above(fd, first_free)).collect();
         fds.into_iter().for_each(std::mem::forget);
         lifted
     };

@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::{Collect, ids::Ids};
+use hoist_toolbox::ids::Ids;
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags};
 
 use super::plan::MountPlan;
@@ -120,7 +120,7 @@ fn set_layers(fs: BorrowedFd<'_>, lower: &[PathBuf]) -> io::Result<()> {
 /// Returns the layers in the syntax of the `lowerdir` option.
 pub(crate) fn joined_layers(lower: &[PathBuf]) -> String {
     let escaped = lower.iter().map(|layer| layer.to_string_lossy().replace('\\', "\\\\").replace(':', "\\:"));
-    escaped.collect_vec().join(":")
+    escaped.collect::<Vec<_>>().join(":")
 }
 
 /// Returns a detached overlay. `upper` makes it writable: the directory for changes, the scratch directory, and whether

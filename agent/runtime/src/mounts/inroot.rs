@@ -9,7 +9,6 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Component, Path, PathBuf};
 
-use hoist_toolbox::Collect;
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
 
 /// The maximum number of symbolic links to follow, the same as the kernel's.
@@ -106,7 +105,7 @@ fn normal_components(path: &Path) -> Vec<OsString> {
             Component::ParentDir => Some("..".into()),
             Component::RootDir | Component::CurDir | Component::Prefix(_) => None,
         })
-        .collect_vec()
+        .collect()
 }
 
 /// Opens the directory that contains `path`, created if missing, and returns it with the last component. That component

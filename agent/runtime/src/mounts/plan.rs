@@ -4,7 +4,6 @@ use std::ffi::CString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Collect;
 use oci_spec::runtime::{LinuxDevice, LinuxDeviceType, Mount};
 
 use super::options::MountOptions;
@@ -68,7 +67,7 @@ pub(crate) fn mount_plans(
     if !mounts.is_empty() && !namespaces.has(CLONE_NEWNS) {
         return invalid("mounts need a separate mount namespace");
     }
-    mounts.iter().map(|mount| mount_plan(mount, bundle, namespaces)).try_collect_vec()
+    mounts.iter().map(|mount| mount_plan(mount, bundle, namespaces)).collect()
 }
 
 fn mount_plan(mount: &Mount, bundle: &Path, namespaces: &Namespaces) -> Result<MountPlan, LaunchError> {
@@ -145,7 +144,7 @@ fn mount_plan(mount: &Mount, bundle: &Path, namespaces: &Namespaces) -> Result<M
 
 /// Reads and checks the spec's devices.
 pub(crate) fn device_plans(devices: &[LinuxDevice]) -> Result<Vec<DevicePlan>, LaunchError> {
-    devices.iter().map(device_plan).try_collect_vec()
+    devices.iter().map(device_plan).collect()
 }
 
 fn device_plan(device: &LinuxDevice) -> Result<DevicePlan, LaunchError> {

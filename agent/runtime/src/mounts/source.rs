@@ -9,7 +9,6 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Collect;
 use rustix::fs::CWD;
 
 use super::filesystem;
@@ -88,10 +87,8 @@ pub(crate) fn open_root(rootfs: &Rootfs, own_mounts: bool, label: Option<&str>) 
 /// Returns an overlay for `mount(2)`, with layers relative to their common directory.
 fn legacy_overlay(lower: &[PathBuf], more: &str, label: Option<&str>) -> Result<RootSource, StepError> {
     let base = common_directory(lower);
-    let relative: Vec<PathBuf> = lower
-        .iter()
-        .map(|layer| layer.strip_prefix(&base).map_or_else(|_| layer.clone(), Path::to_owned))
-        .collect_vec();
+    let relative: Vec<PathBuf> =
+        lower.iter().map(|layer| layer.strip_prefix(&base).map_or_else(|_| layer.clone(), Path::to_owned)).collect();
     let user = if hoist_toolbox::ids::Ids::are_mapped() { ",userxattr" } else { "" };
     // The quotes keep the comma between categories from ending the option.
     let context = label.map(|label| format!(",context=\"{label}\"")).unwrap_or_default();
@@ -120,7 +117,7 @@ pub(crate) fn open_binds(mounts: &[MountPlan], root: Option<&Path>) -> Result<Ve
             let source = c_path(&mount.source)?;
             sys::clone_tree(CWD, &source, mount.options.recursive, true).step_with(what).map(Some)
         })
-        .try_collect_vec()
+        .collect()
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use std::ffi::{CStr, CString};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 
-use hoist_toolbox::Collect;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 
 use super::ProcessPlan;
@@ -125,7 +124,7 @@ pub(crate) fn candidates(plan: &ProcessPlan) -> Vec<CString> {
             full.extend_from_slice(command.to_bytes());
             CString::new(full).expect("both parts come from C strings")
         })
-        .collect_vec()
+        .collect()
 }
 
 /// Executes the command with the variables `env`; returns only on failure. If a file exists but cannot be executed, the

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::ffi::CString;
 use std::io::Read;
 
-use hoist_toolbox::Collect;
 use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags};
 
 use super::ProcessPlan;
@@ -60,7 +59,7 @@ fn home_of(uid: u32) -> Option<String> {
 }
 
 fn find_home(passwd: &str, uid: u32) -> Option<String> {
-    let mut lines = passwd.lines().map(|line| line.split(':').collect_vec());
+    let mut lines = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>());
     let fields = lines.find(|fields| fields.len() >= 6 && fields[2].parse() == Ok(uid))?;
     Some(fields[5].to_owned()).filter(|home| !home.is_empty())
 }

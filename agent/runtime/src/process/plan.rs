@@ -3,7 +3,6 @@
 use std::ffi::{CString, OsStr};
 use std::os::unix::ffi::OsStrExt;
 
-use hoist_toolbox::Collect;
 use oci_spec::runtime::{
     IOPriorityClass, LinuxMemoryPolicy, LinuxPersonalityDomain, LinuxSchedulerFlag, LinuxSchedulerPolicy,
     MemoryPolicyFlagType, MemoryPolicyModeType, PosixRlimitType, Process, Scheduler,
@@ -61,7 +60,7 @@ impl ProcessPlan {
             });
         }
         let c_strings = |what: &str, list: &[String]| -> Result<Vec<CString>, LaunchError> {
-            list.iter().map(|text| c_string(what, text.as_bytes())).try_collect_vec()
+            list.iter().map(|text| c_string(what, text.as_bytes())).collect()
         };
         let cwd: &OsStr = process.cwd().as_os_str();
         if !process.cwd().is_absolute() {

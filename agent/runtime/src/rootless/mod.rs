@@ -18,7 +18,6 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use hoist_toolbox::Collect;
 use oci_spec::runtime::{
     Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompArgBuilder, LinuxSeccompOperator,
     LinuxSyscall, LinuxSyscallBuilder,
@@ -176,7 +175,7 @@ pub fn pretend() -> io::Result<()> {
 fn profile() -> LinuxSeccomp {
     let done = |names: &[&str], args: Option<Vec<LinuxSeccompArg>>| -> LinuxSyscall {
         let mut rule = LinuxSyscallBuilder::default()
-            .names(names.iter().map(|name| (*name).to_owned()).collect_vec())
+            .names(names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>())
             .action(LinuxSeccompAction::ScmpActErrno)
             .build()
             .expect("all other fields have defaults");

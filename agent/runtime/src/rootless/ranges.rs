@@ -5,8 +5,6 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use hoist_toolbox::Collect;
-
 use crate::sys;
 
 /// Ranges of ids, each with its first id and its length.
@@ -60,7 +58,7 @@ fn listed(text: &str) -> List {
         let mut words = line.split_whitespace().skip(2);
         Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?))
     };
-    text.lines().filter_map(numbers).collect_vec()
+    text.lines().filter_map(numbers).collect()
 }
 
 /// Parses lines such as `anna:100000:65536`, which may also begin with the user's number.
@@ -71,7 +69,7 @@ fn filed(text: &str, name: &str, user: u32) -> List {
         let range = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
         (whose == name || whose.parse() == Ok(user)).then_some(range)
     };
-    text.lines().filter_map(numbers).collect_vec()
+    text.lines().filter_map(numbers).collect()
 }
 
 /// Returns the arguments of `newuidmap`: the user's own id becomes root, the subordinate ones follow.
@@ -82,7 +80,7 @@ fn arguments(pid: u32, own: u32, ranges: &List) -> Vec<String> {
         arguments.extend([next, *first, *count]);
         next += count;
     }
-    arguments.iter().map(u32::to_string).collect_vec()
+    arguments.iter().map(u32::to_string).collect()
 }
 
 /// A process outside of the new namespace, where the programs have their rights. It waits until the namespace exists.

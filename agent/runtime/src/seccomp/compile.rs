@@ -1,9 +1,9 @@
 //! Compiles an OCI profile to a BPF program.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use hoist_toolbox::{Collect, SortedMap};
 use libc::sock_filter;
 use oci_spec::runtime::{
     Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompFilterFlag, LinuxSeccompOperator,
@@ -144,7 +144,7 @@ fn abis(wanted: &[Arch]) -> Vec<Abi> {
     };
     let (native, others) = Abi::HOST.split_first().expect("the caller has checked that there is one");
     let others = others.iter().filter(|abi| wanted.iter().any(|arch| matches(abi, arch)));
-    std::iter::once(native).chain(others).copied().collect_vec()
+    std::iter::once(native).chain(others).copied().collect()
 }
 
 /// Returns the value that a filter returns for an action.
@@ -225,7 +225,7 @@ fn program(profile: &LinuxSeccomp, default: u32, abis: &[Abi]) -> Result<Vec<soc
 
 /// Returns the ranges of system call numbers of one architecture, each with its filter.
 fn segments(profile: &LinuxSeccomp, default: u32, abi: Abi) -> Result<Vec<(u32, Leaf)>, SeccompError> {
-    let mut leaves: SortedMap<u32, Leaf> = SortedMap::new();
+    let mut leaves: BTreeMap<u32, Leaf> = BTreeMap::new();
     let mut newest = 0;
     for rule in profile.syscalls().iter().flatten() {
         let gives = action(rule.action(), rule.errno_ret())?;
@@ -286,7 +286,7 @@ fn rule_conditions(args: &[LinuxSeccompArg]) -> Result<Vec<Vec<Condition>>, Secc
         return Ok(Vec::new());
     }
     let repeated = (0..6).any(|index| conditions.iter().filter(|condition| condition.index == index).count() > 1);
-    Ok(if repeated { conditions.into_iter().map(|one| vec![one]).collect_vec() } else { vec![conditions] })
+    Ok(if repeated { conditions.into_iter().map(|one| vec![one]).collect() } else { vec![conditions] })
 }
 
 /// Compiles a binary search over the segments. The number is in the accumulator, and all jumps lead forward.

@@ -2,16 +2,17 @@
 
 use std::sync::OnceLock;
 
-use hoist_toolbox::{Collect, DeserializeFields, json};
+use hoist_toolbox::json;
 use oci_spec::runtime::{
     Arch, Capability, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompFilterFlag, LinuxSyscall,
     LinuxSyscallBuilder,
 };
+use serde::Deserialize;
 
 use crate::sys;
 
 /// The profile as published: rules with the conditions under which they apply.
-#[derive(Debug, DeserializeFields)]
+#[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Template {
     default_action: LinuxSeccompAction,
@@ -26,14 +27,14 @@ struct Template {
     syscalls: Vec<Rule>,
 }
 
-#[derive(Debug, DeserializeFields)]
+#[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ArchEntry {
     architecture: Arch,
     sub_architectures: Option<Vec<Arch>>,
 }
 
-#[derive(Debug, DeserializeFields)]
+#[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Rule {
     #[serde(default)]
@@ -50,7 +51,7 @@ struct Rule {
     excludes: Condition,
 }
 
-#[derive(Debug, Default, DeserializeFields)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Condition {
     #[serde(default)]
@@ -136,13 +137,13 @@ fn resolve(template: &Template, caps: &[Capability], arch: Arch) -> LinuxSeccomp
     profile.set_default_errno_ret(template.default_errno_ret);
     profile.set_flags(template.flags.clone());
     profile.set_architectures(Some(architectures).filter(|list| !list.is_empty()));
-    profile.set_syscalls(Some(template.syscalls.iter().filter(holds).map(syscall).collect_vec()));
+    profile.set_syscalls(Some(template.syscalls.iter().filter(holds).map(syscall).collect()));
     profile
 }
 
 fn syscall(rule: &Rule) -> LinuxSyscall {
     let mut syscall = LinuxSyscallBuilder::default()
-        .names(rule.names.iter().chain(&rule.name).cloned().collect_vec())
+        .names(rule.names.iter().chain(&rule.name).cloned().collect::<Vec<_>>())
         .action(rule.action)
         .build()
         .expect("all fields have defaults");

@@ -3,7 +3,6 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use hoist_toolbox::Collect;
 use jiff::Timestamp;
 use oci_spec::runtime::{Process, Spec};
 use rustix::process::{Pid, WaitOptions};
@@ -68,7 +67,7 @@ impl Exec {
         match launched {
             Ok(launched) => {
                 let started_at = Timestamp::now();
-                let terminal: Vec<BorrowedFd<'_>> = launched.terminal.iter().map(AsFd::as_fd).collect_vec();
+                let terminal: Vec<BorrowedFd<'_>> = launched.terminal.iter().map(AsFd::as_fd).collect();
                 let _ = send(connection, &Reply::Started { pid: launched.pid, at: started_at }, &terminal);
                 Some(Self { pid: launched.pid, pidfd: launched.pidfd, started_at, contained: None })
             }

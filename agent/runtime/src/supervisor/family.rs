@@ -2,8 +2,6 @@
 
 use std::collections::HashMap;
 
-use hoist_toolbox::Collect;
-
 use crate::cgroup::{Cgroup, CgroupPath};
 
 /// The maximum number of rounds, more than any honest command needs. A command that forks forever ends with its
@@ -18,8 +16,8 @@ pub(super) fn kill(leader: i32, cgroup: &CgroupPath) {
     for _ in 0..ROUNDS {
         // An ordinary user's containers may have no cgroup; the relations tell its processes from all others.
         let all = if cgroup.is_absent() { crate::procfs::processes() } else { cgroup.procs().unwrap_or_default() };
-        let found: Vec<Relation> = all.into_iter().filter_map(Relation::of).collect_vec();
-        let new: Vec<i32> = members(leader, &found).into_iter().filter(|pid| !killed.contains(pid)).collect_vec();
+        let found: Vec<Relation> = all.into_iter().filter_map(Relation::of).collect();
+        let new: Vec<i32> = members(leader, &found).into_iter().filter(|pid| !killed.contains(pid)).collect();
         // A process that was sent this signal no longer forks, so a round without new processes is the last.
         if new.is_empty() {
             return;
@@ -67,7 +65,7 @@ fn members(leader: i32, all: &[Relation]) -> Vec<i32> {
         }
         false
     };
-    all.iter().filter(belongs).map(|relation| relation.pid).collect_vec()
+    all.iter().filter(belongs).map(|relation| relation.pid).collect()
 }
 
 #[cfg(test)]

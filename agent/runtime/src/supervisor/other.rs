@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use oci_spec::runtime::Process;
 use rustix::event::{PollFd, PollFlags};
 use rustix::net::{
@@ -283,7 +283,7 @@ fn last_error(log: &Path) -> Option<String> {
         let grave = matches!(value["level"].as_str(), Some("error" | "fatal" | "panic"));
         Some((grave, value["msg"].as_str()?.to_owned()))
     };
-    let entries: Vec<(bool, String)> = text.lines().filter_map(entry).collect_vec();
+    let entries: Vec<(bool, String)> = text.lines().filter_map(entry).collect();
     entries.iter().rev().find(|(grave, _)| *grave).or(entries.last()).map(|(_, message)| message.clone())
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::checkpoint::Criu;
 use crate::launch::TerminalSize;
-use hoist_toolbox::{Collect, DeserializeFields, json};
+use hoist_toolbox::json;
 use jiff::Timestamp;
 use oci_spec::runtime::Process;
 use rustix::fs::{MemfdFlags, Mode, OFlags, SealFlags};
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 /// A request to the zygote for a supervisor for one container. The first descriptor sent with it is the connection on
 /// which the supervisor answers (as on one that sent [`Request::Watch`]); the others are attach streams, one for each
 /// of `attach`.
-#[derive(Debug, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StartRequest {
     /// The container's id.
     pub id: String,
@@ -61,7 +61,7 @@ pub struct StartRequest {
 }
 
 /// A checkpoint to restore a container from.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreFrom {
     /// The program that restores it.
     pub criu: Criu,
@@ -72,7 +72,7 @@ pub struct RestoreFrom {
 }
 
 /// Another OCI runtime, used through its command line.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OtherRuntime {
     /// Its absolute path.
     pub program: PathBuf,
@@ -100,7 +100,7 @@ pub enum RootfsSpec {
 }
 
 /// Rotation of the log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSettings {
     /// The newest file; older ones get `.1`, `.2`, ….
     pub path: PathBuf,
@@ -115,7 +115,7 @@ pub struct LogSettings {
 }
 
 /// How output is forwarded.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SendSettings {
     /// The receiver.
     pub target: SendTarget,
@@ -133,7 +133,7 @@ pub enum SendTarget {
 }
 
 /// systemd's journal.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournaldSettings {
     /// The path of its socket.
     pub socket: PathBuf,
@@ -142,7 +142,7 @@ pub struct JournaldSettings {
 }
 
 /// A syslog server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyslogSettings {
     /// Its address.
     pub address: SyslogAddress,
@@ -174,7 +174,7 @@ pub enum SyslogAddress {
 }
 
 /// The certificates with which a syslog server and this machine identify themselves.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyslogTls {
     /// The authorities that the server's certificate must come from; by default, the machine's own.
     pub ca: Option<PathBuf>,
@@ -200,7 +200,7 @@ pub enum SyslogFormat {
 }
 
 /// The streams that a client wants.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Streams {
     /// Whether it sends input.
@@ -291,7 +291,7 @@ pub enum Reply {
 }
 
 /// How a command ended.
-#[derive(Debug, Clone, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Exit {
     /// The exit code; 128 and the signal's number if a signal ended it.
     pub code: i32,
@@ -382,7 +382,7 @@ pub fn receive<T: DeserializeOwned>(socket: impl AsFd) -> io::Result<Option<Rece
             _ => None,
         })
         .flatten()
-        .collect_vec();
+        .collect();
     let bad = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
     match buffer[..received.bytes].split_first() {
         None => Ok(None),

@@ -5,8 +5,8 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use hoist_toolbox::Replace;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Replace};
 use jiff::Timestamp;
 use oci_spec::runtime::{LinuxNamespaceType, Spec};
 use rustix::event::{PollFd, PollFlags};
@@ -331,7 +331,7 @@ impl Supervisor {
         if rustix::event::poll(&mut polls, limit.as_ref()).is_err() {
             return Vec::new();
         }
-        sources.into_iter().zip(polls.iter().map(PollFd::revents)).filter(|(_, flags)| !flags.is_empty()).collect_vec()
+        sources.into_iter().zip(polls.iter().map(PollFd::revents)).filter(|(_, flags)| !flags.is_empty()).collect()
     }
 
     fn sweep(&mut self) {
@@ -453,7 +453,7 @@ impl Supervisor {
             Role::Runs(exec) => Some(exec.pid()),
             _ => None,
         });
-        reap_orphans(&std::iter::once(self.pid).chain(execs).collect_vec());
+        reap_orphans(&std::iter::once(self.pid).chain(execs).collect::<Vec<_>>());
     }
 
     fn notice_oom(&mut self) {

@@ -5,8 +5,6 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::OnceLock;
 
-use hoist_toolbox::Collect;
-
 mod mount;
 mod signals;
 
@@ -309,7 +307,7 @@ pub(crate) fn waitpid(pid: i32) -> io::Result<i32> {
 
 /// Converts C strings to the null-terminated array of pointers that `execve` expects.
 fn pointers(strings: &[CString]) -> Vec<*const libc::c_char> {
-    strings.iter().map(|string| string.as_ptr()).chain([std::ptr::null()]).collect_vec()
+    strings.iter().map(|string| string.as_ptr()).chain([std::ptr::null()]).collect()
 }
 
 /// Executes a program; returns only on failure.
@@ -390,7 +388,7 @@ pub(crate) fn inherited_fds(count: u32) -> io::Result<Vec<OwnedFd>> {
             // itself.
             Ok(unsafe { OwnedFd::from_raw_fd(number as RawFd) })
         })
-        .try_collect_vec()
+        .collect()
 }
 
 /// Returns the major and minor version of the running kernel.

@@ -4,7 +4,6 @@ use hoist_build::{
     BuildError, BuildEvent, StepId, Stream,
     dockerfile::{Dockerfile, Kind, Plan},
 };
-use hoist_toolbox::Collect;
 use serde_json::{Value, json};
 
 #[derive(Debug, Default)]
@@ -41,7 +40,7 @@ impl Classic {
             let from = matches!(instruction.kind, Kind::From(_));
             Step { source: instruction.source.clone(), line: instruction.span.start.line, from, ..Step::default() }
         });
-        Self { steps: steps.collect_vec(), at: 0, quiet }
+        Self { steps: steps.collect(), at: 0, quiet }
     }
 
     fn of(&mut self, id: StepId) -> Option<&mut Step> {
@@ -155,11 +154,12 @@ impl Classic {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use hoist_build::{
         StepInfo,
         dockerfile::{GlobalScope, Platform, Pos, Span, parse},
     };
-    use hoist_toolbox::SortedMap;
 
     use super::*;
 
@@ -171,7 +171,7 @@ mod tests {
     fn steps_come_in_the_files_order() {
         let file = parse("Dockerfile", b"FROM a AS x\nRUN 1\nFROM b AS unused\nFROM c\nENV A=b\nRUN 2\n").unwrap();
         let local = Platform::host();
-        let global = GlobalScope::new(&file, &SortedMap::new(), &local, &local).unwrap();
+        let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
         let mut plan = Plan::new(&file, &global, [], None).unwrap();
         plan.order = vec![0, 2];
         let mut classic = Classic::new(&file, &plan, false);

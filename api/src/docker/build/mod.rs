@@ -16,7 +16,6 @@ use hoist_build::{
     BuildError, PruneOptions,
     dockerfile::{self, Platform, ignore_file_names},
 };
-use hoist_toolbox::Collect;
 use serde_json::{Value, json};
 
 use self::classic::Classic;
@@ -72,7 +71,7 @@ pub async fn build(
     drop(state.builds.take(&id));
     let mut ordered = ordered?;
     if let (Some(context), Some(text)) = (&mut ordered.request.context, ignore) {
-        context.ignore = text.lines().map(str::to_owned).collect_vec();
+        context.ignore = text.lines().map(str::to_owned).collect();
     }
     let tags = ordered.request.tags.clone();
     let mut run = Run::start(&state, &state.builds, ordered);

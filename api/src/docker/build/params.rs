@@ -1,11 +1,13 @@
 //! The parameters of `POST /build`.
 
+use std::collections::BTreeMap;
+
 use axum::http::HeaderMap;
 use base64::Engine as _;
 use hoist_build::CacheLocation;
 use hoist_proto::spec::{Resources, Ulimit};
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap, json};
-use serde::de::DeserializeOwned;
+use hoist_toolbox::json;
+use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
     docker::auth,
@@ -35,8 +37,8 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
             return Err(ApiError::bad_request(format!("{name}={value} is not supported: {why}")));
         }
     }
-    let args: SortedMap<String, Option<String>> = json(query, "buildargs")?;
-    let labels: SortedMap<String, String> = json(query, "labels")?;
+    let args: BTreeMap<String, Option<String>> = json(query, "buildargs")?;
+    let labels: BTreeMap<String, String> = json(query, "labels")?;
     let ulimits: Vec<Limit> = json(query, "ulimits")?;
     let cache_from: Vec<String> = json(query, "cachefrom")?;
     let mut hosts = Vec::new();
@@ -46,18 +48,18 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
             .ok_or_else(|| ApiError::bad_request(format!("invalid extra host {entry:?}: expected name:address")))?;
         hosts.push((name.to_owned(), address.trim_matches(['[', ']']).to_owned()));
     }
-    let tags = query.all("t").filter(|tag| !tag.is_empty()).map(str::to_owned).collect_vec();
+    let tags = query.all("t").filter(|tag| !tag.is_empty()).map(str::to_owned).collect();
     Ok(BuildOrder {
         target: query.text("target").map(str::to_owned),
         args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
         labels,
-        platforms: query.text("platform").map(str::to_owned).into_iter().collect_vec(),
+        platforms: query.text("platform").map(str::to_owned).into_iter().collect(),
         no_cache: query.flag("nocache"),
         pull: query.flag("pull"),
         network: query.text("networkmode").unwrap_or_default().to_owned(),
         extra_hosts: hosts,
         shm_size: query.number("shmsize")?.filter(|bytes| *bytes > 0),
-        ulimits: ulimits.into_iter().map(|Limit { name, soft, hard }| Ulimit { name, soft, hard }).collect_vec(),
+        ulimits: ulimits.into_iter().map(|Limit { name, soft, hard }| Ulimit { name, soft, hard }).collect(),
         cgroup_parent: query.text("cgroupparent").map(str::to_owned),
         resources: resources(query)?,
         // The classic API allows the host's network to any build that requests it.
@@ -69,9 +71,9 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
             .into_iter()
             .map(|image| CacheLocation {
                 kind: "registry".to_owned(),
-                options: SortedMap::from([("ref".to_owned(), image)]),
+                options: BTreeMap::from([("ref".to_owned(), image)]),
             })
-            .collect_vec(),
+            .collect(),
         ..BuildOrder::default()
     })
 }
@@ -93,7 +95,7 @@ fn resources(query: &Params) -> Result<Resources, ApiError> {
     })
 }
 
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Limit {
     name: String,
@@ -111,11 +113,11 @@ fn json<T: DeserializeOwned + Default>(query: &Params, name: &str) -> Result<T, 
 
 /// Parses `X-Registry-Config`: credentials by registry, each in the format of the builder's orders. Those that cannot
 /// be parsed are ignored, as in dockerd: base images may need no credentials.
-fn credentials(headers: &HeaderMap) -> SortedMap<String, String> {
+fn credentials(headers: &HeaderMap) -> BTreeMap<String, String> {
     let text = headers.get("x-registry-config").and_then(|header| header.to_str().ok());
-    let Some(bytes) = text.and_then(auth::bytes) else { return SortedMap::new() };
-    let configs: Option<SortedMap<String, serde_json::Value>> = json::from_slice(&bytes).unwrap_or_default();
-    let mut found = SortedMap::new();
+    let Some(bytes) = text.and_then(auth::bytes) else { return BTreeMap::new() };
+    let configs: Option<BTreeMap<String, serde_json::Value>> = json::from_slice(&bytes).unwrap_or_default();
+    let mut found = BTreeMap::new();
     for (registry, config) in configs.unwrap_or_default() {
         let header = base64::prelude::BASE64_URL_SAFE.encode(config.to_string());
         if auth::decode(&header).is_err() {

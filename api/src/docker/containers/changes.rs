@@ -6,7 +6,6 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use hoist_image::{ChangeKind, CommitOptions, ContainerConfig};
-use hoist_toolbox::Collect;
 use serde_json::{Value, json};
 
 use crate::json::Json;
@@ -37,7 +36,7 @@ pub async fn changes(With(state): With<State>, Path(id): Path<String>) -> Result
                 ChangeKind::Deleted => 2,
             },
         })
-        .collect_vec();
+        .collect();
     // Docker answers `null` when nothing changed.
     Ok(Json(if changes.is_empty() { Value::Null } else { json!(changes) }))
 }
@@ -67,7 +66,7 @@ pub async fn commit(
             .flat_map(str::lines)
             .filter(|line| !line.is_empty())
             .map(str::to_owned)
-            .collect_vec(),
+            .collect(),
         config: (body != Config::default()).then(|| image_config(body)),
         ..CommitOptions::default()
     };
@@ -82,11 +81,11 @@ pub async fn commit(
 fn image_config(config: Config) -> ContainerConfig {
     ContainerConfig {
         user: config.user,
-        exposed_ports: config.exposed_ports.into_keys().collect_vec(),
+        exposed_ports: config.exposed_ports.into_keys().collect(),
         env: config.env,
         entrypoint: config.entrypoint,
         cmd: config.cmd,
-        volumes: config.volumes.unwrap_or_default().into_keys().collect_vec(),
+        volumes: config.volumes.unwrap_or_default().into_keys().collect(),
         working_dir: config.working_dir,
         labels: config.labels,
         stop_signal: Some(config.stop_signal).filter(|signal| !signal.is_empty()),

@@ -5,13 +5,13 @@ use axum::{
     http::StatusCode,
 };
 use hoist_engine::CheckpointOptions;
-use hoist_toolbox::{Collect, DeserializeFields};
+use serde::Deserialize;
 
 use crate::json::Json;
 use crate::{State, body::JsonBody, dto::container::Checkpoint, error::ApiError, params::Params};
 
 /// The request's body.
-#[derive(Debug, DeserializeFields)]
+#[derive(Debug, Deserialize)]
 pub struct Wanted {
     #[serde(rename = "CheckpointID")]
     id: String,
@@ -39,7 +39,7 @@ pub async fn list(
     params: Params,
 ) -> Result<Json<Vec<Checkpoint>>, ApiError> {
     let names = state.engine.checkpoints(&id, params.text("dir").map(AsRef::as_ref)).await?;
-    Ok(Json(names.into_iter().map(|name| Checkpoint { name }).collect_vec()))
+    Ok(Json(names.into_iter().map(|name| Checkpoint { name }).collect()))
 }
 
 pub async fn remove(

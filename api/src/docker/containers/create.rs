@@ -1,7 +1,6 @@
 //! `POST /containers/create`.
 
 use axum::{extract::State as With, http::StatusCode};
-use hoist_toolbox::Collect;
 
 use crate::json::Json;
 use crate::{
@@ -29,6 +28,6 @@ pub async fn create(
     if let Some(size) = size {
         state.engine.set_first_size(made.id.as_str(), size)?;
     }
-    let warnings = translated.warnings.into_iter().chain(made.warnings).collect_vec();
+    let warnings = translated.warnings.into_iter().chain(made.warnings).collect();
     Ok((StatusCode::CREATED, Json(Created { id: made.id.to_string(), warnings })))
 }

@@ -1,7 +1,6 @@
 //! `GET /containers/{id}/json` and `GET /containers/{id}/top`.
 
 use axum::extract::{Path, State as With};
-use hoist_toolbox::Collect;
 
 use crate::json::Json;
 use crate::{
@@ -25,7 +24,7 @@ pub async fn inspect(
     shown.host_config.runtime = versioned.runtime(&shown.host_config.runtime).to_owned();
     let links = state.engine.links().into_iter().filter(|link| link.holder == container.id);
     let links: Vec<String> =
-        links.map(|link| format!("/{}:/{}/{}", link.to_name, link.holder_name, link.alias)).collect_vec();
+        links.map(|link| format!("/{}:/{}/{}", link.to_name, link.holder_name, link.alias)).collect();
     let asked = &mut shown.host_config.links;
     if links.is_empty() {
         // Hide links if one of them leads to a container that has been removed.

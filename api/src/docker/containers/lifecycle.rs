@@ -7,7 +7,6 @@ use axum::{
     http::StatusCode,
 };
 use hoist_engine::{EngineError, PruneOptions, RemoveOptions, StopOptions, TerminalSize, Timeout};
-use hoist_toolbox::Collect;
 
 use crate::json::Json;
 use crate::{State, dto::container::ContainersPruned, error::ApiError, params::Params, version::ApiVersion};
@@ -110,7 +109,7 @@ pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<Cont
         without_labels: filters.get("label!").to_vec(),
     };
     let report = state.engine.prune(options).await?;
-    let removed: Vec<String> = report.removed.iter().map(ToString::to_string).collect_vec();
+    let removed: Vec<String> = report.removed.iter().map(ToString::to_string).collect();
     Ok(Json(ContainersPruned {
         containers_deleted: (!removed.is_empty()).then_some(removed),
         space_reclaimed: report.reclaimed,

@@ -3,7 +3,6 @@
 use axum::extract::State as With;
 use hoist_engine::{Container, ListOptions, Status};
 use hoist_proto::clock::Timestamp;
-use hoist_toolbox::Collect;
 use regex::Regex;
 
 use crate::json::Json;
@@ -111,7 +110,7 @@ impl Condition {
             .map(|name| {
                 Regex::new(name).map_err(|err| ApiError::bad_request(format!("invalid filter 'name={name}': {err}")))
             })
-            .try_collect_vec()?;
+            .collect::<Result<_, _>>()?;
         let mut moments = [None, None];
         for (moment, key) in moments.iter_mut().zip(["before", "since"]) {
             if let Some(name) = filters.get(key).first() {
@@ -126,7 +125,7 @@ impl Condition {
         let ports = ["publish", "expose"]
             .into_iter()
             .flat_map(|kind| filters.get(kind).iter().map(move |port| (kind, port.clone())))
-            .collect_vec();
+            .collect();
         let [before, since] = moments;
         Ok(Self { filters, names, before, since, ancestors, ports })
     }

@@ -9,7 +9,6 @@ use axum::{
 use bytes::{BufMut, BytesMut};
 use futures_util::{FutureExt, StreamExt};
 use hoist_engine::{LogEntry, LogOptions, StreamKind};
-use hoist_toolbox::Collect;
 
 use crate::{
     State,
@@ -93,7 +92,7 @@ pub fn tail(params: &Params) -> Result<Option<usize>, ApiError> {
 /// Formats the values that the log options add to each line, for `logs --details`.
 fn details(pairs: &[(String, String)]) -> String {
     let pairs: Vec<String> =
-        pairs.iter().map(|(name, value)| format!("{}={}", escaped(name), escaped(value))).collect_vec();
+        pairs.iter().map(|(name, value)| format!("{}={}", escaped(name), escaped(value))).collect();
     pairs.join(",")
 }
 

@@ -9,7 +9,6 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use hoist_engine::{EngineError, ErrorKind, Stats};
-use hoist_toolbox::Collect;
 use tokio::sync::Semaphore;
 
 use crate::json::Json;
@@ -163,7 +162,7 @@ fn blkio(stats: &Stats) -> dto::Blkio {
                 };
                 [entry("read", read(device)), entry("write", write(device))]
             })
-            .collect_vec()
+            .collect()
     };
     if devices.is_empty() {
         return dto::Blkio::default();

@@ -10,7 +10,6 @@ use axum::{
 };
 use futures_util::StreamExt;
 use hoist_image::{LoadedImage, SaveFormat};
-use hoist_toolbox::Collect;
 use tokio_util::io::ReaderStream;
 
 use super::{inspect::platforms, publish, publish_with, reader};
@@ -32,7 +31,7 @@ pub async fn save_many(With(state): With<State>, params: Params) -> Result<Respo
         .flat_map(|names| names.split(','))
         .filter(|name| !name.is_empty())
         .map(str::to_owned)
-        .collect_vec();
+        .collect();
     if names.is_empty() {
         return Err(ApiError::bad_request("missing parameter: names"));
     }
@@ -112,9 +111,9 @@ pub async fn load(With(state): With<State>, params: Params, body: Body) -> Resul
             .into_iter()
             .flat_map(|image| match image.names.as_slice() {
                 [] => vec![line(format!("Loaded image ID: {}", image.id))],
-                names => names.iter().map(|name| line(format!("Loaded image: {name}"))).collect_vec(),
+                names => names.iter().map(|name| line(format!("Loaded image: {name}"))).collect(),
             })
-            .collect_vec()
+            .collect()
     });
     Ok(answer.await.unwrap_or_else(|error| progress::failed(&error)))
 }

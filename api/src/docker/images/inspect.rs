@@ -5,7 +5,7 @@ use axum::{
     http::{HeaderMap, header},
 };
 use hoist_image::{ContainerConfig, Image, Platform};
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
 use crate::json::Json;
@@ -43,7 +43,7 @@ pub fn platforms(params: &Params, name: &str) -> Result<Vec<Platform>, ApiError>
             text.parse::<Platform>().map_err(|err| ApiError::bad_request(err.to_string()))
         }
     };
-    params.all(name).filter(|text| !text.is_empty()).map(read).try_collect_vec()
+    params.all(name).filter(|text| !text.is_empty()).map(read).collect()
 }
 
 /// Returns the image with a name; with a platform, exactly the one for that platform.
@@ -117,7 +117,7 @@ fn show(image: Image, version: ApiVersion) -> dto::Inspect {
         graph_driver: GraphDriver { name: "overlay2".to_owned(), data: [].into() },
         root_fs: dto::RootFs {
             kind: "layers".to_owned(),
-            layers: image.layers.iter().map(ToString::to_string).collect_vec(),
+            layers: image.layers.iter().map(ToString::to_string).collect(),
         },
         manifests: None,
         metadata: dto::Metadata { last_tag_time: time::moment(image.last_tagged) },
@@ -178,6 +178,6 @@ pub async fn history(state: State, name: &str, params: Params) -> Result<Json<Ve
                 size: entry.size,
                 comment: entry.comment,
             })
-            .collect_vec(),
+            .collect(),
     ))
 }

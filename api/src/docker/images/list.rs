@@ -2,7 +2,7 @@
 
 use axum::extract::State as With;
 use hoist_image::{ContainerUse, ImageSummary, ListFilter, Variant};
-use hoist_toolbox::{Collect, path_match};
+use hoist_toolbox::path_match;
 
 use crate::json::Json;
 use crate::{
@@ -64,7 +64,7 @@ pub async fn list(
         }
         line
     });
-    Ok(Json(lines.collect_vec()))
+    Ok(Json(lines.collect()))
 }
 
 /// Returns the platforms that are stored here for an image's name (from version 1.47 on).
@@ -77,11 +77,11 @@ pub fn manifests(variants: &[Variant], users: &[ContainerUse]) -> Vec<dto::Manif
         size: dto::ManifestSize { content: variant.content, total: variant.content + variant.unpacked },
         image_data: Some(dto::ManifestImage {
             platform: variant.platform.clone(),
-            containers: users.iter().filter(|u| u.image == variant.id).map(|u| u.container.clone()).collect_vec(),
+            containers: users.iter().filter(|u| u.image == variant.id).map(|u| u.container.clone()).collect(),
             size: dto::Unpacked { unpacked: variant.unpacked },
         }),
     };
-    variants.iter().map(manifest).collect_vec()
+    variants.iter().map(manifest).collect()
 }
 
 /// Converts an image to an entry of the list.

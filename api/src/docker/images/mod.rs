@@ -8,13 +8,14 @@ pub mod push;
 pub mod remove;
 pub mod search;
 
+use std::collections::BTreeMap;
+
 use axum::{
     body::Body,
     extract::{Path, State as With},
     http::{HeaderMap, Method},
     response::{IntoResponse, Response},
 };
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::{State, error::ApiError, params::Params, version::ApiVersion};
 
@@ -75,12 +76,12 @@ pub fn users(containers: Vec<hoist_engine::Container>) -> Vec<hoist_image::Conta
                 running: one.state.status.is_up(),
             })
         })
-        .collect_vec()
+        .collect()
 }
 
 /// Publishes an event about an image without labels, for example after its removal.
 pub fn publish(state: &State, action: &str, id: &str, name: &str) {
-    told(state, action, (id, name), SortedMap::new());
+    told(state, action, (id, name), BTreeMap::new());
 }
 
 /// Publishes an event about an image, with its labels as in Docker.
@@ -88,7 +89,7 @@ pub fn publish_with(state: &State, action: &str, named: (&str, &str), image: &ho
     told(state, action, named, image.config.config.labels.clone());
 }
 
-fn told(state: &State, action: &str, (id, name): (&str, &str), mut attributes: SortedMap<String, String>) {
+fn told(state: &State, action: &str, (id, name): (&str, &str), mut attributes: BTreeMap<String, String>) {
     attributes.insert("name".to_owned(), name.to_owned());
     state.engine.events().publish("image", action, hoist_engine::Actor { id: id.to_owned(), attributes });
 }

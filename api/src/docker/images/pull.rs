@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::{body::Body, extract::State as With, http::HeaderMap, response::Response};
 use hoist_image::{Credentials, Image, ImportOptions, Platform, PullOptions, PullPolicy, Reference};
-use hoist_toolbox::Collect;
 
 use super::{inspect::platform, publish_with, reader};
 use crate::{
@@ -158,7 +157,7 @@ async fn import(state: State, params: &Params, source: Source) -> Result<Respons
     let name = params.text("repo").map(|repo| reference(repo, params.text("tag"))).transpose()?;
     let options = ImportOptions {
         reference: name.clone(),
-        changes: params.all("changes").filter(|line| !line.is_empty()).map(str::to_owned).collect_vec(),
+        changes: params.all("changes").filter(|line| !line.is_empty()).map(str::to_owned).collect(),
         message: match (params.text("message"), &source) {
             (None, Source::Address(address)) => Some(format!("Imported from {address}")),
             (message, _) => message.map(str::to_owned),

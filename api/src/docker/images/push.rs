@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::{body::Body, http::HeaderMap, response::Response};
 use hoist_image::{ListFilter, PushOptions, Pushed, Reference};
-use hoist_toolbox::{Collect, Order};
 use serde_json::json;
 
 use super::{inspect::platform, publish, pull::reference};
@@ -53,7 +52,7 @@ pub async fn push(
             let (digest, size) = (done.digest.to_string(), done.size);
             Progress { aux: Some(json!({"Tag": tag, "Digest": digest, "Size": size})), ..Progress::default() }
         };
-        pushed.into_iter().map(line).collect_vec()
+        pushed.into_iter().map(line).collect()
     })
     .await
 }
@@ -63,8 +62,8 @@ async fn all_tags(state: &State, name: &str) -> Result<Vec<Reference>, ApiError>
     let repository = Reference::parse(name)?;
     let images = state.engine.images().list(&ListFilter::default()).await?;
     let names = images.iter().flat_map(|image| &image.repo_tags).filter_map(|tag| Reference::parse(tag).ok());
-    let mut found: Vec<Reference> = names.filter(|one| one.name() == repository.name()).collect_vec();
-    found.order_by_key(Reference::familiar);
+    let mut found: Vec<Reference> = names.filter(|one| one.name() == repository.name()).collect();
+    found.sort_by_key(Reference::familiar);
     if found.is_empty() {
         let message = format!("An image does not exist locally with the tag: {}", repository.familiar_name());
         return Err(ApiError::not_found(message));

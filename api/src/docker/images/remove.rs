@@ -2,7 +2,6 @@
 
 use axum::{extract::State as With, http::StatusCode};
 use hoist_image::{PruneOptions, RemoveOptions, Removed};
-use hoist_toolbox::Collect;
 
 use super::{inspect::platforms, publish, publish_with, pull::reference, used_by};
 use crate::json::Json;
@@ -48,7 +47,7 @@ fn tell(state: &State, removed: Vec<Removed>) -> Vec<dto::Removed> {
             }
             Removed::Layer(id) => dto::Removed::Deleted(id),
         })
-        .collect_vec()
+        .collect()
 }
 
 /// `POST /images/prune`.

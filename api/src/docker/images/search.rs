@@ -1,7 +1,6 @@
 //! `GET /images/search`.
 
 use axum::{extract::State as With, http::HeaderMap};
-use hoist_toolbox::Collect;
 
 use crate::json::Json;
 use crate::{State, docker::auth, dto::image::SearchResult, error::ApiError, params::Params};
@@ -50,7 +49,7 @@ pub async fn search(
         is_automated: false,
         description: line.description,
     });
-    Ok(Json(shown.take(limit as usize).collect_vec()))
+    Ok(Json(shown.take(limit as usize).collect()))
 }
 
 /// Splits a search term into the registry, if it begins with one, and the words to search for.

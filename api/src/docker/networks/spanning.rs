@@ -1,6 +1,6 @@
 //! Networks that span nodes: the cluster's records of them, and this machine's part.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{
     body::Body,
@@ -12,7 +12,7 @@ use axum::{
 use hoist_engine::Actor;
 use hoist_network::Network;
 use hoist_proto::spec::{ClusterNetwork, NetworkSpec, OVERLAY};
-use hoist_toolbox::{SortedMap, json};
+use hoist_toolbox::json;
 
 use super::show_ipam;
 use crate::json::Json;
@@ -95,7 +95,7 @@ pub(super) fn show(network: &ClusterNetwork) -> dto::Network {
         ingress: spec.ingress,
         config_from: dto::ConfigFrom::default(),
         config_only: false,
-        containers: SortedMap::new(),
+        containers: BTreeMap::new(),
         options,
         labels: spec.labels.clone(),
     }
@@ -160,6 +160,6 @@ pub(super) async fn remove(state: &State, name: &str) -> Result<StatusCode, ApiE
 }
 
 fn publish(state: &State, action: &str, id: &str, name: &str) {
-    let attributes = SortedMap::from([("name".to_owned(), name.to_owned()), ("type".to_owned(), OVERLAY.to_owned())]);
+    let attributes = BTreeMap::from([("name".to_owned(), name.to_owned()), ("type".to_owned(), OVERLAY.to_owned())]);
     state.engine.events().publish("network", action, Actor { id: id.to_owned(), attributes });
 }

@@ -1,5 +1,7 @@
 //! `POST /services/create`, `POST /services/{id}/update` and `DELETE /services/{id}`.
 
+use std::collections::BTreeMap;
+
 use axum::{
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode},
@@ -10,7 +12,6 @@ use hoist_proto::{
     id::{ContainerId, ServiceId},
     spec::ServiceSpec,
 };
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::json::Json;
 use crate::{
@@ -49,7 +50,7 @@ pub async fn create(
 /// Returns what keeps the service's tasks from starting, so that the user learns it at once.
 fn warnings(state: &State, id: &ServiceId) -> Result<Option<Vec<String>>, ApiError> {
     let control = state.control()?;
-    let found: Vec<String> = control.missing_mesh(id).into_iter().chain(control.unmet_devices(id)).collect_vec();
+    let found: Vec<String> = control.missing_mesh(id).into_iter().chain(control.unmet_devices(id)).collect();
     Ok((!found.is_empty()).then_some(found))
 }
 
@@ -118,7 +119,7 @@ async fn translate(
         .into_iter()
         .filter(|network| network.is_predefined())
         .map(|network| (network.id, network.spec.name))
-        .collect::<SortedMap<_, _>>();
+        .collect::<BTreeMap<_, _>>();
     let mut spec = service::service(body, Around { base, predefined: &predefined })?;
     let is_same = |base: &&ServiceSpec| {
         (&base.task.container.image, base.task.force_update) == (&spec.task.container.image, spec.task.force_update)
@@ -146,6 +147,6 @@ async fn explain(state: &State, error: ControlError) -> ApiError {
 }
 
 fn publish(state: &State, action: &str, id: &str, name: &str) {
-    let attributes = SortedMap::from([("name".to_owned(), name.to_owned())]);
+    let attributes = BTreeMap::from([("name".to_owned(), name.to_owned())]);
     state.engine.events().publish("service", action, Actor { id: id.to_owned(), attributes });
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State as With};
 use hoist_proto::spec::{Service, ServiceMode, Task, TaskState, UpdateConfig};
-use hoist_toolbox::Collect;
 
 use crate::json::Json;
 use crate::{
@@ -33,7 +32,7 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
         shown.job_status = job_status(service, &tasks);
         shown
     });
-    Ok(Json(shown.collect_vec()))
+    Ok(Json(shown.collect()))
 }
 
 pub async fn inspect(

@@ -1,6 +1,6 @@
 //! `GET /services/{id}/logs` and `GET /tasks/{id}/logs`: the output of tasks' containers.
 
-use std::{io, sync::Arc};
+use std::{collections::BTreeSet, io, sync::Arc};
 
 use axum::{
     body::Body,
@@ -19,7 +19,6 @@ use hoist_proto::{
     id::{ServiceId, TaskId},
     spec::{ProjectEvent, Task},
 };
-use hoist_toolbox::{Collect, Order, SortedSet};
 
 use super::elsewhere;
 use crate::{
@@ -83,7 +82,7 @@ fn logs(state: State, of: Of, tty: bool, version: ApiVersion, params: &Params) -
     let body = async_stream::stream! {
         // Subscribe before listing the tasks, so that none is missed in between.
         let mut events = control.events();
-        let mut known = SortedSet::new();
+        let mut known = BTreeSet::new();
         let mut sources = Vec::new();
         for task in asked.tasks(&control) {
             if let Some(source) = asked.open(&state, &task, &mut known).await {
@@ -146,14 +145,14 @@ impl Asked {
     fn tasks(&self, control: &Control) -> Vec<Arc<Task>> {
         let mut tasks = match &self.of {
             Of::Service(id) => control.tasks_of(id),
-            Of::Task(id) => control.task(id.as_str()).into_iter().map(Arc::new).collect_vec(),
+            Of::Task(id) => control.task(id.as_str()).into_iter().map(Arc::new).collect(),
         };
-        tasks.order_by_key(|task| task.meta.created);
+        tasks.sort_by_key(|task| task.meta.created);
         tasks
     }
 
     /// Opens the log of a task's container, unless it is already open or does not exist.
-    async fn open(&self, state: &State, task: &Task, known: &mut SortedSet<TaskId>) -> Option<Source> {
+    async fn open(&self, state: &State, task: &Task, known: &mut BTreeSet<TaskId>) -> Option<Source> {
         let container = task.status.container_id.as_ref().filter(|_| !known.contains(&task.id))?;
         let lines = match (state.engine.logs(container, self.options.clone()).await, &task.node) {
             (Ok(lines), _) => lines.map(|line| line.map_err(io::Error::other)).boxed(),

@@ -2,7 +2,6 @@
 
 use futures_util::future::join_all;
 use hoist_proto::{id::NodeId, spec::Node};
-use hoist_toolbox::{Collect, Order};
 
 use crate::{State, dto::device::Devices as Listed, error::ApiError, proxy::fetch};
 
@@ -15,11 +14,9 @@ pub(super) fn named(state: &State, name: &str) -> Result<NodeId, ApiError> {
 pub(super) async fn add_others(state: &State, listed: &mut Listed) -> Result<(), ApiError> {
     let own = state.member.node();
     let nodes = state.control()?.nodes();
-    let mut others: Vec<&Node> = nodes
-        .iter()
-        .filter(|node| own.as_ref() != Some(&node.id) && !node.description.devices.is_empty())
-        .collect_vec();
-    others.order_by(|a, b| a.called().cmp(b.called()));
+    let mut others: Vec<&Node> =
+        nodes.iter().filter(|node| own.as_ref() != Some(&node.id) && !node.description.devices.is_empty()).collect();
+    others.sort_by(|a, b| a.called().cmp(b.called()));
     if let Some(node) = nodes.iter().find(|node| own.as_ref() == Some(&node.id)) {
         call(&mut listed.devices, node);
     }

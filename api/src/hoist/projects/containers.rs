@@ -1,6 +1,10 @@
 //! Lists a project's containers on all nodes and reports their events. Each node's engine contributes its own.
 
-use std::{convert::Infallible, pin::Pin};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    pin::Pin,
+};
 
 use axum::{
     body::Body,
@@ -16,7 +20,8 @@ use hoist_proto::{
     label::{self, PROJECT},
     spec::Node,
 };
-use hoist_toolbox::{Collect, DeserializeFields, SortedMap, SortedSet, json};
+use hoist_toolbox::json;
+use serde::Deserialize;
 use serde_json::json;
 use tokio_stream::StreamMap;
 use tokio_util::codec::{FramedRead, LinesCodec};
@@ -80,7 +85,7 @@ fn nodes(state: &State, project: &str, passed: bool) -> Option<(Node, Vec<Node>)
         return None;
     }
     let (control, own) = (state.member.control()?, state.member.node()?);
-    let others = control.nodes_of_project(project).into_iter().filter(|node| node.id != own).collect_vec();
+    let others = control.nodes_of_project(project).into_iter().filter(|node| node.id != own).collect();
     Some((control.node(own.as_str()).ok()?, others))
 }
 
@@ -94,7 +99,7 @@ fn call(containers: &mut [Summary], node: &Node, elsewhere: bool) {
 /// Adds the ports that every node publishes for the containers' services.
 fn add_mesh(state: &State, containers: &mut [Summary]) {
     let Some(control) = state.member.control() else { return };
-    let mut known = SortedMap::<String, Vec<PortSummary>>::new();
+    let mut known = BTreeMap::<String, Vec<PortSummary>>::new();
     for container in containers {
         let Some(service) = container.labels.get(label::TASK_SERVICE) else { continue };
         let ports = known.entry(service.clone()).or_insert_with(|| {
@@ -105,7 +110,7 @@ fn add_mesh(state: &State, containers: &mut [Summary]) {
                 public: Some(port.published),
                 protocol: port.protocol.to_string(),
             };
-            mesh.into_iter().flat_map(|mesh| mesh.ports).map(line).collect_vec()
+            mesh.into_iter().flat_map(|mesh| mesh.ports).map(line).collect()
         });
         if container.state == "running" {
             // Do not list a published port a second time as unpublished.
@@ -142,11 +147,11 @@ pub async fn events(
     let lines = async_stream::stream! {
         let mut all = StreamMap::<Option<NodeId>, Lines>::new();
         all.insert(None, Box::pin(own.filter_map(async |line| line.ok())));
-        let mut heard = SortedMap::<NodeId, i128>::new();
+        let mut heard = BTreeMap::<NodeId, i128>::new();
         loop {
-            let present: SortedSet<&NodeId> = all.keys().flatten().collect();
+            let present: BTreeSet<&NodeId> = all.keys().flatten().collect();
             let others = nodes(&state, &name, false).map(|(_, others)| others).unwrap_or_default();
-            let new: Vec<Node> = others.into_iter().filter(|node| !present.contains(&node.id)).collect_vec();
+            let new: Vec<Node> = others.into_iter().filter(|node| !present.contains(&node.id)).collect();
             for node in new {
                 // After a broken connection, continue after the node's last event.
                 let since = heard.get(&node.id).map_or_else(|| since.clone(), |last| stamp(last + 1));
@@ -177,7 +182,7 @@ fn stamp(nanoseconds: i128) -> String {
 
 /// Returns the time of the event in a line.
 fn moment(line: &[u8]) -> Option<i128> {
-    #[derive(DeserializeFields)]
+    #[derive(Deserialize)]
     struct Moment {
         #[serde(rename = "timeNano")]
         nanoseconds: i64,

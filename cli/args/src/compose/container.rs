@@ -2,12 +2,11 @@
 
 use std::path::PathBuf;
 
-use clap::ArgAction;
-use hoist_macros::Flags;
+use clap::{ArgAction, Args};
 
 use super::PullChoice;
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose attach web")]
 pub struct AttachArgs {
     pub service: String,
@@ -25,7 +24,7 @@ pub struct AttachArgs {
     pub sig_proxy: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose commit web mypage:2")]
 pub struct CommitArgs {
     pub service: String,
@@ -48,7 +47,7 @@ pub struct CommitArgs {
     pub pause: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose cp web:/etc/hosts .")]
 pub struct CpArgs {
     /// `SERVICE:PATH` or a local path; `-` reads a tar archive from standard input.
@@ -69,7 +68,7 @@ pub struct CpArgs {
     pub index: Option<u32>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose exec web sh")]
 pub struct ExecArgs {
     pub service: String,
@@ -104,7 +103,7 @@ pub struct ExecArgs {
     pub workdir: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose export -o web.tar web")]
 pub struct ExportArgs {
     pub service: String,
@@ -116,7 +115,7 @@ pub struct ExportArgs {
     pub output: Option<PathBuf>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose run --rm web sh -c 'env | sort'")]
 pub struct RunArgs {
     pub service: String,

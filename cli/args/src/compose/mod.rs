@@ -7,15 +7,14 @@ mod up;
 
 use std::path::PathBuf;
 
-use clap::{ArgAction, Subcommand, ValueEnum};
-use hoist_macros::Flags;
+use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
 use crate::build::BuilderChoice;
 
 pub use self::{container::*, project::*, publish::*, up::*};
 
 /// Run a compose file: create and start its services
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct UpCommand {
     #[command(flatten)]
     pub project: ProjectArgs,
@@ -24,7 +23,7 @@ pub struct UpCommand {
 }
 
 /// Stop and remove the containers and networks that `up` created
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct DownCommand {
     #[command(flatten)]
     pub project: ProjectArgs,
@@ -33,7 +32,7 @@ pub struct DownCommand {
 }
 
 /// Rebuild and update services when their source files change
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct WatchCommand {
     #[command(flatten)]
     pub project: ProjectArgs,
@@ -118,14 +117,14 @@ pub enum ComposeCommand {
 }
 
 /// For commands that take only names of services.
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 pub struct ServicesArgs {
     /// Services [default: all].
     #[arg(value_name = "SERVICE")]
     pub services: Vec<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose build --build-arg VERSION=2 web")]
 pub struct BuildArgs {
     /// Services [default: all].
@@ -171,7 +170,7 @@ pub struct BuildArgs {
     pub with_dependencies: bool,
 }
 
-#[derive(Debug, Default, Flags)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = "Examples:\n  hoist compose config --format json\n  hoist compose config --hash '*'")]
 pub struct ConfigArgs {
     /// Print only these services and their dependencies.
@@ -243,7 +242,7 @@ pub enum ConfigFormat {
     Json,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose events --json web")]
 pub struct EventsArgs {
     /// Services [default: all].
@@ -260,7 +259,7 @@ pub struct EventsArgs {
     pub until: Option<String>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose images web")]
 pub struct ImagesArgs {
     /// Services [default: all].
@@ -274,7 +273,7 @@ pub struct ImagesArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose kill -s HUP web")]
 pub struct KillArgs {
     /// Services [default: all].
@@ -288,7 +287,7 @@ pub struct KillArgs {
     pub remove_orphans: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose logs -f --tail 20 web")]
 pub struct LogsArgs {
     /// Services [default: all].
@@ -320,7 +319,7 @@ pub struct LogsArgs {
     pub timestamps: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose ls -a")]
 pub struct LsArgs {
     /// Include stopped projects.
@@ -337,7 +336,7 @@ pub struct LsArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose port web 80")]
 pub struct PortArgs {
     pub service: String,
@@ -351,7 +350,7 @@ pub struct PortArgs {
     pub index: u32,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose ps -a")]
 pub struct PsArgs {
     /// Services [default: all].
@@ -394,7 +393,7 @@ pub enum ContainerStatus {
     Dead,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose pull --ignore-buildable")]
 pub struct PullArgs {
     /// Services [default: all].
@@ -423,7 +422,7 @@ pub enum PullPolicyChoice {
     Always,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose push web")]
 pub struct PushArgs {
     /// Services [default: all].
@@ -440,7 +439,7 @@ pub struct PushArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose restart web")]
 pub struct RestartArgs {
     /// Services [default: all].
@@ -454,7 +453,7 @@ pub struct RestartArgs {
     pub timeout: Option<u64>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose rm -sv web")]
 pub struct RmArgs {
     /// Services [default: all].
@@ -471,7 +470,7 @@ pub struct RmArgs {
     pub volumes: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose start --wait web")]
 pub struct StartArgs {
     /// Services [default: all].
@@ -485,7 +484,7 @@ pub struct StartArgs {
     pub wait_timeout: Option<u64>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose stop web")]
 pub struct StopArgs {
     /// Services [default: all].
@@ -496,7 +495,7 @@ pub struct StopArgs {
     pub timeout: Option<u64>,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose stats --no-stream")]
 pub struct StatsArgs {
     /// Show only this service.
@@ -516,7 +515,7 @@ pub struct StatsArgs {
     pub no_trunc: bool,
 }
 
-#[derive(Debug, Default, Flags)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = "Example:\n  hoist compose version --short")]
 pub struct VersionArgs {
     /// Output format: `pretty` or `json`.
@@ -527,7 +526,7 @@ pub struct VersionArgs {
     pub short: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose volumes -q")]
 pub struct VolumesArgs {
     /// Services [default: all].
@@ -541,7 +540,7 @@ pub struct VolumesArgs {
     pub quiet: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose wait migrate")]
 pub struct WaitArgs {
     #[arg(value_name = "SERVICE", required = true)]

@@ -2,14 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::ValueEnum;
-use hoist_macros::Flags;
+use clap::{Args, ValueEnum};
 
 use super::ComposeCommand;
 use crate::ProgressMode;
 
 /// Manage compose projects.
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     arg_required_else_help = true,
     after_help = "Example:\n  hoist compose -f compose.yaml -f compose.prod.yaml up -d --wait"
@@ -25,7 +24,7 @@ pub struct ComposeArgs {
 }
 
 /// The flags that select a project and its files.
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Project options")]
 pub struct ProjectArgs {
     /// Compose file; can be repeated; `-` is standard input, and `oci://NAME` a published project.

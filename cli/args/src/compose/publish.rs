@@ -1,9 +1,8 @@
 //! The flags of `hoist compose publish`.
 
-use clap::ValueEnum;
-use hoist_macros::Flags;
+use clap::{Args, ValueEnum};
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  hoist compose publish registry.example/shop:1\n  hoist compose -f oci://registry.example/shop:1 up"
 )]

@@ -1,10 +1,9 @@
 //! The flags of the commands that create, update and remove a project's containers.
 
-use clap::ValueEnum;
-use hoist_macros::Flags;
+use clap::{Args, ValueEnum};
 use hoist_proto::spec::PullPolicy;
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist up                               run all services; Ctrl-C stops them
   hoist up -d --wait                     run in the background; return when all are healthy
@@ -76,7 +75,7 @@ pub struct UpArgs {
 }
 
 /// The flags that `up` and `create` share.
-#[derive(Debug, Clone, Default, Flags)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct MakeArgs {
     /// Build images before starting containers.
     #[arg(long, conflicts_with = "no_build")]
@@ -134,7 +133,7 @@ impl PullChoice {
     }
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose create --build web")]
 pub struct CreateArgs {
     /// Services [default: all].
@@ -144,7 +143,7 @@ pub struct CreateArgs {
     pub make: MakeArgs,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  hoist down        keep named volumes\n  hoist down -v     remove them too")]
 pub struct DownArgs {
     /// Services to remove [default: all].
@@ -170,7 +169,7 @@ pub enum RmiChoice {
     All,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist compose scale worker=3")]
 pub struct ScaleArgs {
     /// Number of containers for each service.
@@ -181,7 +180,7 @@ pub struct ScaleArgs {
     pub no_deps: bool,
 }
 
-#[derive(Debug, Flags)]
+#[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist watch web")]
 pub struct WatchArgs {
     /// Services [default: all].

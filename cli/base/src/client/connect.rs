@@ -11,7 +11,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use hoist_toolbox::task;
 use http_body_util::{Empty, combinators::BoxBody};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -117,7 +116,7 @@ impl Client {
         let (sender, connection) =
             http1::Builder::new().handshake(TokioIo::new(Early::new(stream))).await.map_err(ClientError::Broken)?;
         // Ends with the connection; an error is returned to the caller that waits for the response.
-        task::spawn(connection.with_upgrades());
+        tokio::spawn(connection.with_upgrades());
         Ok(sender)
     }
 
@@ -153,7 +152,7 @@ impl Client {
         }
         let ping = async {
             let (mut sender, connection) = http1::Builder::new().handshake(TokioIo::new(stream)).await?;
-            task::spawn(connection);
+            tokio::spawn(connection);
             let request = http::Request::get("/_ping").header(http::header::HOST, "hoist");
             let request = request.body(Empty::<Bytes>::new()).expect("a request without anything special");
             sender.send_request(request).await

@@ -1,6 +1,8 @@
 //! Encodes names and filters for URLs.
 
-use hoist_toolbox::{SortedMap, percent};
+use std::collections::BTreeMap;
+
+use hoist_toolbox::percent;
 
 use crate::failure::Failure;
 
@@ -16,7 +18,7 @@ pub fn query_value(text: &str) -> String {
 
 /// Converts `--filter key=value` flags to the API's `filters` parameter. Returns `None` if there are none.
 pub fn filters(flags: &[String]) -> Result<Option<String>, Failure> {
-    let mut map: SortedMap<String, Vec<&str>> = SortedMap::new();
+    let mut map: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for flag in flags {
         let (key, value) = flag
             .split_once('=')

@@ -11,7 +11,7 @@ use std::{
 };
 
 use fs_err::os::unix::fs::OpenOptionsExt;
-use hoist_toolbox::{Collect, user_roots};
+use hoist_toolbox::user_roots;
 use rustix::thread::{CpuSet, sched_setaffinity};
 
 /// Tells a daemon which of its roots to remove when its job ends, as a list of paths.
@@ -100,7 +100,7 @@ fn processors(masks: &str) -> Vec<usize> {
     });
     digits
         .flat_map(|(at, digit)| (0..4).filter(move |bit| digit >> bit & 1 == 1).map(move |bit| at * 4 + bit))
-        .collect_vec()
+        .collect()
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::{io, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use hoist_docker::{Answer, Refusal};
+use hoist_docker::{Refusal, parse_response};
 use hoist_toolbox::json;
 use http::{Method, StatusCode, header};
 use http_body_util::{BodyExt, Full, StreamBody};
@@ -159,10 +159,10 @@ impl<'a> Request<'a> {
     }
 
     /// Sends it and reads the answer as one of the API's types.
-    pub async fn answer<T: Answer>(self) -> Result<T, ClientError> {
+    pub async fn answer<T: DeserializeOwned>(self) -> Result<T, ClientError> {
         let what = format!("{} {}", self.method, self.path);
         let refused = |error: Refusal| ClientError::Answer { what, source: serde::de::Error::custom(error) };
-        T::read(&self.bytes().await?).map_err(refused)
+        parse_response(&self.bytes().await?).map_err(refused)
     }
 
     /// Sends it and reads the answer as a stream of JSON values.

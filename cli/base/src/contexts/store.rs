@@ -1,14 +1,14 @@
 //! Reads and writes the files of contexts.
 
 use std::{
+    collections::BTreeMap,
     io::ErrorKind,
     path::{Path, PathBuf},
 };
 
+use hoist_toolbox::Replace;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, DeserializeFields, Replace};
-use hoist_toolbox::{Order, SortedMap};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::{client::TlsFiles, failure::Failure};
@@ -17,15 +17,15 @@ use crate::{client::TlsFiles, failure::Failure};
 pub const DEFAULT: &str = "default";
 
 /// The contents of `meta.json`. Unknown fields are preserved.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Meta {
     pub name: String,
     pub metadata: Notes,
-    pub endpoints: SortedMap<String, Endpoint>,
+    pub endpoints: BTreeMap<String, Endpoint>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Notes {
     #[serde(rename = "Description", skip_serializing_if = "String::is_empty")]
@@ -35,7 +35,7 @@ pub struct Notes {
 }
 
 /// The address of a context's daemon.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Endpoint {
     #[serde(rename = "Host")]
@@ -83,7 +83,7 @@ impl Store {
         match fs_err::read_to_string(&path) {
             Ok(text) => json::from_str(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display()))),
             Err(err) if err.kind() == ErrorKind::NotFound => {
-                let names: Vec<String> = self.list()?.into_iter().map(|meta| meta.name).collect_vec();
+                let names: Vec<String> = self.list()?.into_iter().map(|meta| meta.name).collect();
                 let mut failure = Failure::new(format!("context {name:?} does not exist"));
                 if let Some(hint) = hoist_toolbox::suggest::did_you_mean(&hoist_toolbox::suggest::nearest(
                     name,
@@ -122,7 +122,7 @@ impl Store {
             let meta: Meta = json::from_str(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display())))?;
             found.push(meta);
         }
-        found.order_by(|a, b| a.name.cmp(&b.name));
+        found.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(found)
     }
 

@@ -7,7 +7,8 @@ use std::{
     time::Duration,
 };
 
-use hoist_toolbox::{DeserializeFields, json};
+use hoist_toolbox::json;
+use serde::Deserialize;
 
 use super::Credentials;
 use crate::failure::Failure;
@@ -20,7 +21,7 @@ const NOT_FOUND: &str = "credentials not found";
 
 /// Returns the credentials that a helper has for a registry.
 pub fn get(helper: &str, registry: &str) -> Result<Option<Credentials>, Failure> {
-    #[derive(DeserializeFields)]
+    #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Found {
         username: String,

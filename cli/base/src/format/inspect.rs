@@ -1,6 +1,5 @@
 //! Formats whole objects as indented JSON, as compact JSON or with a template.
 
-use hoist_toolbox::Collect;
 use serde::Serialize;
 use serde_json::ser::{PrettyFormatter, Serializer};
 
@@ -15,7 +14,7 @@ pub type Found = (Kind, serde_json::Value);
 
 /// Formats the objects found by `inspect` as a JSON array, or with one line for each object.
 pub fn render(format: Option<&str>, objects: Vec<Found>) -> Result<String, Failure> {
-    let plain = || objects.iter().map(|(_, object)| object).collect_vec();
+    let plain = || objects.iter().map(|(_, object)| object).collect::<Vec<_>>();
     match format.filter(|format| !format.is_empty()) {
         None => Ok(pretty(&plain()) + "\n"),
         Some("json") => Ok(serde_json::to_string(&plain())? + "\n"),

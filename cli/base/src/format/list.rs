@@ -1,8 +1,7 @@
 //! Formats rows as a table, as JSON lines or with a template.
 
-use std::rc::Rc;
+use std::{collections::BTreeMap, rc::Rc};
 
-use hoist_toolbox::{Collect, SortedMap};
 use indexmap::IndexMap;
 
 use super::{Template, Value, table};
@@ -25,12 +24,12 @@ impl Row {
 
     /// Sets a field that contains rows.
     pub fn list(self, name: &str, rows: Vec<Self>) -> Self {
-        self.set(name, Value::list(rows.into_iter().map(|row| Value::row(row.0)).collect_vec()))
+        self.set(name, Value::list(rows.into_iter().map(|row| Value::row(row.0)).collect()))
     }
 
     /// Sets `Labels` as text, and the method `Label`.
-    pub fn labels(mut self, labels: &SortedMap<String, String>) -> Self {
-        let text: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect_vec();
+    pub fn labels(mut self, labels: &BTreeMap<String, String>) -> Self {
+        let text: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         self.0.insert("Labels".to_owned(), text.join(",").into());
         let labels = labels.clone();
         self.method("Label", move |args| match args {
@@ -81,7 +80,7 @@ impl List<'_> {
         width: Option<usize>,
         rows: Vec<Row>,
     ) -> Result<String, Failure> {
-        let rows: Vec<Value> = rows.into_iter().map(|row| Value::row(row.0)).collect_vec();
+        let rows: Vec<Value> = rows.into_iter().map(|row| Value::row(row.0)).collect();
         let format = format.filter(|format| !format.is_empty());
         let table = match format {
             None | Some("table") if quiet => return lines(&unescape(self.quiet), &rows),
@@ -108,7 +107,7 @@ impl List<'_> {
             .enumerate()
             .filter(|(_, cell)| self.may_cut.iter().any(|field| cell.contains(&format!(".{field}"))))
             .map(|(at, _)| at)
-            .collect_vec();
+            .collect();
         Ok(table::align(&lines, width, &cut))
     }
 
@@ -168,7 +167,7 @@ mod tests {
     };
 
     fn rows() -> Vec<Row> {
-        let labels = SortedMap::from([("a.b-c".to_owned(), "d".to_owned())]);
+        let labels = BTreeMap::from([("a.b-c".to_owned(), "d".to_owned())]);
         vec![
             Row::new().set("ID", "1").set("Name", "web").labels(&labels),
             Row::new().set("ID", "22").set("Name", "db").labels(&labels),

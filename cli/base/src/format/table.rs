@@ -1,7 +1,5 @@
 //! Aligns columns like Docker, and truncates them to fit the terminal.
 
-use hoist_toolbox::Collect;
-
 /// Spaces between columns.
 const GAP: usize = 3;
 /// The minimum width of a column, including the gap.
@@ -17,11 +15,11 @@ pub fn align(lines: &[String], width: Option<usize>, may_cut: &[usize]) -> Strin
 
 /// Like [`align`], with a minimum width for columns, including the gap.
 pub fn align_at_least(narrowest: usize, lines: &[String], width: Option<usize>, may_cut: &[usize]) -> String {
-    let rows: Vec<Vec<&str>> = lines.iter().map(|line| line.split('\t').collect_vec()).collect_vec();
+    let rows: Vec<Vec<&str>> = lines.iter().map(|line| line.split('\t').collect()).collect();
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let mut widths: Vec<usize> = (0..columns)
         .map(|column| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0))
-        .collect_vec();
+        .collect();
     if let Some(width) = width {
         let total = |widths: &[usize]| {
             let last = widths.len().saturating_sub(1);

@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 
 use hoist_docker::dto::{config::Config, host_config::HostConfig};
-use hoist_toolbox::Collect;
 
 use super::{SpecError, Surroundings};
 
@@ -51,10 +50,10 @@ impl Me {
         let var = |name: &str| Some((name.to_owned(), around.var(name)?));
         Ok(Self {
             user: format!("{}:{}", person.uid, person.gid),
-            groups: person.groups.iter().map(ToString::to_string).collect_vec(),
+            groups: person.groups.iter().map(ToString::to_string).collect(),
             directories,
             working_dir: (here != Path::new("/")).then(|| here.to_string_lossy().into_owned()),
-            env: ["HOME", "USER", "LOGNAME"].into_iter().filter_map(var).collect_vec(),
+            env: ["HOME", "USER", "LOGNAME"].into_iter().filter_map(var).collect(),
         })
     }
 }
@@ -74,7 +73,7 @@ pub fn apply(config: &mut Config, host: &mut HostConfig, around: &Surroundings) 
         config.working_dir = me.working_dir.unwrap_or_default();
     }
     let is_set = |name: &str| config.env.iter().any(|variable| variable.split('=').next() == Some(name));
-    let own = me.env.into_iter().filter(|(name, _)| !is_set(name)).collect_vec();
+    let own: Vec<_> = me.env.into_iter().filter(|(name, _)| !is_set(name)).collect();
     config.env.extend(own.into_iter().map(|(name, value)| format!("{name}={value}")));
     Ok(())
 }

@@ -1,8 +1,9 @@
 //! Environment variables, labels and other `KEY=VALUE` flags.
 
-use std::path::{Path, PathBuf};
-
-use hoist_toolbox::{Collect, SortedMap};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use super::{SpecError, Surroundings};
 
@@ -45,7 +46,7 @@ pub fn variables(flags: &[String], files: &[PathBuf], around: &Surroundings) -> 
             set(name, value);
         }
     }
-    Ok(all.into_iter().map(|(name, value)| format!("{name}={value}")).collect_vec())
+    Ok(all.into_iter().map(|(name, value)| format!("{name}={value}")).collect())
 }
 
 /// Returns the labels of `--label` and `--label-file`; the flags override the files.
@@ -53,8 +54,8 @@ pub fn labels(
     flags: &[String],
     files: &[PathBuf],
     around: &Surroundings,
-) -> Result<SortedMap<String, String>, SpecError> {
-    let mut all = SortedMap::new();
+) -> Result<BTreeMap<String, String>, SpecError> {
+    let mut all = BTreeMap::new();
     for file in files {
         for (_, line) in lines("label-file", file, around)? {
             let (key, value) = line.split_once('=').unwrap_or((&line, ""));
@@ -76,7 +77,7 @@ pub fn key_values(
     flag: &'static str,
     values: &[String],
     separator: char,
-) -> Result<SortedMap<String, String>, SpecError> {
+) -> Result<BTreeMap<String, String>, SpecError> {
     values
         .iter()
         .map(|text| {
@@ -97,5 +98,5 @@ fn lines(flag: &'static str, file: &Path, around: &Surroundings) -> Result<Vec<(
         .enumerate()
         .map(|(index, line)| (index + 1, line.trim_start().to_owned()))
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-        .collect_vec())
+        .collect())
 }

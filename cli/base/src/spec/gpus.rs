@@ -1,7 +1,6 @@
 //! Parses `--gpus`, which is a row of comma-separated values as in Docker.
 
 use hoist_docker::dto::host_config::DeviceRequest;
-use hoist_toolbox::Collect;
 
 use super::SpecError;
 
@@ -57,7 +56,7 @@ pub fn gpus(text: &str) -> Result<DeviceRequest, SpecError> {
 }
 
 fn list(text: &str) -> Vec<String> {
-    text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect_vec()
+    text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
 /// Splits a row into its fields. Returns `None` if a quote is not closed.

@@ -8,7 +8,6 @@ use hoist_docker::dto::{
     endpoint::{EndpointIpamConfig, EndpointSettings},
     host_config::HostConfig,
 };
-use hoist_toolbox::Collect;
 
 use super::{SpecError, env::key_values};
 
@@ -16,15 +15,15 @@ pub fn apply(flags: &NetworkFlags, config: &mut Config, host: &mut HostConfig) -
     host.dns = flags.dns.clone();
     host.dns_options = flags.dns_option.clone();
     host.dns_search = flags.dns_search.clone();
-    let hosts = flags.add_host.iter().map(|text| extra_host(text)).try_collect_vec()?;
+    let hosts = flags.add_host.iter().map(|text| extra_host(text)).collect::<Result<Vec<_>, _>>()?;
     host.extra_hosts = (!hosts.is_empty()).then_some(hosts);
     host.links = (!flags.link.is_empty()).then(|| flags.link.clone());
 
-    let mut networks = flags.network.iter().map(|text| network(text)).try_collect_vec()?;
+    let mut networks = flags.network.iter().map(|text| network(text)).collect::<Result<Vec<_>, _>>()?;
     let shared = EndpointSettings {
         aliases: (!flags.network_alias.is_empty()).then(|| flags.network_alias.clone()),
         mac_address: flags.mac_address.clone().unwrap_or_default(),
-        ipam_config: ipam(flags.ip, flags.ip6, flags.link_local_ip.iter().map(ToString::to_string).collect_vec()),
+        ipam_config: ipam(flags.ip, flags.ip6, flags.link_local_ip.iter().map(ToString::to_string).collect()),
         ..EndpointSettings::default()
     };
     let has_shared = shared != EndpointSettings::default();
@@ -148,7 +147,7 @@ fn extra_host(text: &str) -> Result<String, SpecError> {
 pub fn endpoint(args: &ConnectArgs) -> Result<EndpointSettings, SpecError> {
     let opts = key_values("driver-opt", &args.driver_opts, '=')?;
     Ok(EndpointSettings {
-        ipam_config: ipam(args.ip, args.ip6, args.link_local_ips.iter().map(ToString::to_string).collect_vec()),
+        ipam_config: ipam(args.ip, args.ip6, args.link_local_ips.iter().map(ToString::to_string).collect()),
         links: (!args.links.is_empty()).then(|| args.links.clone()),
         aliases: (!args.aliases.is_empty()).then(|| args.aliases.clone()),
         driver_opts: (!opts.is_empty()).then_some(opts),

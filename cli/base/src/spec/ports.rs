@@ -4,7 +4,6 @@ use std::{net::IpAddr, ops::RangeInclusive};
 
 use hoist_args::create::NetworkFlags;
 use hoist_docker::dto::{Empty, config::Config, endpoint::PortBinding, host_config::HostConfig};
-use hoist_toolbox::Collect;
 
 use super::SpecError;
 
@@ -50,7 +49,7 @@ fn publish(text: &str) -> Result<Vec<(String, PortBinding)>, SpecError> {
     let binding = |host_port: String| PortBinding { host_ip: ip.to_owned(), host_port };
     let name = |port: u16| format!("{port}/{protocol}");
     if outside.is_empty() {
-        return Ok(inside.map(|port| (name(port), binding(String::new()))).collect_vec());
+        return Ok(inside.map(|port| (name(port), binding(String::new()))).collect());
     }
     let outside_range = range(outside).map_err(fail)?;
     let (many, few) = (outside_range.len(), inside.len());
@@ -61,7 +60,7 @@ fn publish(text: &str) -> Result<Vec<(String, PortBinding)>, SpecError> {
     if many != few {
         return Err(fail(format!("{many} host ports do not match {few} container ports")));
     }
-    Ok(inside.zip(outside_range).map(|(port, host)| (name(port), binding(host.to_string()))).collect_vec())
+    Ok(inside.zip(outside_range).map(|(port, host)| (name(port), binding(host.to_string()))).collect())
 }
 
 fn port_and_protocol<'a>(flag: &'static str, whole: &str, text: &'a str) -> Result<(&'a str, String), SpecError> {

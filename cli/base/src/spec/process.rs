@@ -2,7 +2,6 @@
 
 use hoist_args::{container::ExecArgs, create::CreateFlags};
 use hoist_docker::dto::{config::Config, exec::ExecBody};
-use hoist_toolbox::Collect;
 
 use super::{SpecError, Surroundings, env};
 
@@ -60,7 +59,7 @@ pub fn exec(args: &ExecArgs, around: &Surroundings) -> Result<ExecBody, SpecErro
         detach_keys: args.detach_keys.clone().unwrap_or_default(),
         tty: args.tty,
         env: env::variables(&args.env, &args.env_files, around)?,
-        cmd: Some(args.words.iter().skip(1).cloned().collect_vec()),
+        cmd: Some(args.words.iter().skip(1).cloned().collect()),
         privileged: args.privileged,
         user: args.user.clone().unwrap_or_default(),
         working_dir: args.workdir.clone().unwrap_or_default(),

@@ -8,7 +8,6 @@ use hoist_docker::dto::host_config::{
     DeviceMapping, DeviceRequest, HostConfig, RestartPolicy, ThrottleDevice, Ulimit, WeightDevice,
 };
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 
 use super::{SpecError, gpus::gpus};
 use crate::failure::Failure;
@@ -35,11 +34,11 @@ pub fn apply(flags: &ResourceFlags, host: &mut HostConfig) -> Result<(), SpecErr
     if !cdi.is_empty() {
         requests.push(DeviceRequest {
             driver: "cdi".to_owned(),
-            device_ids: Some(cdi.into_iter().cloned().collect_vec()),
+            device_ids: Some(cdi.into_iter().cloned().collect()),
             ..DeviceRequest::default()
         });
     }
-    let plain: Vec<String> = plain.into_iter().cloned().collect_vec();
+    let plain: Vec<String> = plain.into_iter().cloned().collect();
     host.devices = some(&plain, |text| device(text))?;
     if let Some(text) = &flags.gpus {
         requests.push(gpus(text)?);
@@ -154,7 +153,7 @@ fn nano_cpus(text: &str) -> Result<i64, SpecError> {
 }
 
 fn some<T>(values: &[String], parse: impl Fn(&String) -> Result<T, SpecError>) -> Result<Option<Vec<T>>, SpecError> {
-    let all = values.iter().map(parse).try_collect_vec()?;
+    let all = values.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
     Ok((!all.is_empty()).then_some(all))
 }
 
@@ -178,7 +177,7 @@ fn throttles(flag: &'static str, values: &[String], sizes: bool) -> Result<Optio
 fn device(text: &str) -> Result<DeviceMapping, SpecError> {
     let fail = |reason: &str| SpecError::value("device", text, reason);
     let mode = |text: &str| !text.is_empty() && text.bytes().all(|byte| b"rwm".contains(&byte));
-    let parts: Vec<&str> = text.split(':').collect_vec();
+    let parts: Vec<&str> = text.split(':').collect();
     let (host, inside, permissions) = match parts.as_slice() {
         [host] => (*host, *host, "rwm"),
         [host, second] if mode(second) => (*host, *host, *second),

@@ -2,7 +2,7 @@
 
 use hoist_args::create::SecurityFlags;
 use hoist_docker::dto::host_config::HostConfig;
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 
 use super::{SpecError, Surroundings, env::key_values};
 
@@ -25,7 +25,7 @@ pub fn apply(flags: &SecurityFlags, host: &mut HostConfig, around: &Surroundings
     if let Some(bare) = flags.sysctl.iter().find(|text| !text.contains('=')) {
         return Err(SpecError::value("sysctl", bare, "expected KEY=VALUE"));
     }
-    let options = flags.security_opt.iter().map(|text| option(text, around)).try_collect_vec()?;
+    let options = flags.security_opt.iter().map(|text| option(text, around)).collect::<Result<Vec<_>, _>>()?;
     host.security_opt = (!options.is_empty()).then_some(options);
     Ok(())
 }

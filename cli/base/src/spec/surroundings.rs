@@ -1,13 +1,14 @@
 //! The environment of a command line: variables, files, the working directory and the user.
 
-use std::path::{Path, PathBuf};
-
-use hoist_toolbox::{Collect, SortedMap};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 /// The environment of a command line. Tests can replace parts of it.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
-    env: Option<SortedMap<String, String>>,
+    env: Option<BTreeMap<String, String>>,
     directory: Option<PathBuf>,
     person: Option<Person>,
 }
@@ -48,7 +49,7 @@ impl Surroundings {
     }
 
     /// Returns all variables whose names and values are text.
-    pub fn all(&self) -> SortedMap<String, String> {
+    pub fn all(&self) -> BTreeMap<String, String> {
         self.env.clone().unwrap_or_else(|| {
             let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
                 Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -65,11 +66,7 @@ impl Surroundings {
             Person {
                 uid: rustix::process::getuid().as_raw(),
                 gid,
-                groups: groups
-                    .into_iter()
-                    .map(rustix::process::Gid::as_raw)
-                    .filter(|group| *group != gid)
-                    .collect_vec(),
+                groups: groups.into_iter().map(rustix::process::Gid::as_raw).filter(|group| *group != gid).collect(),
             }
         })
     }

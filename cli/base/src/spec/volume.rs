@@ -4,7 +4,6 @@ use std::path::Path;
 
 use hoist_args::create::StorageFlags;
 use hoist_docker::dto::host_config::HostConfig;
-use hoist_toolbox::Collect;
 
 use super::{SpecError, Surroundings, env::key_values, mount};
 
@@ -25,7 +24,7 @@ pub fn apply(flags: &StorageFlags, host: &mut HostConfig, around: &Surroundings)
         }
         host.tmpfs.insert(path.to_owned(), options.to_owned());
     }
-    let mounts = flags.mount.iter().map(|text| mount::parse(text, around)).try_collect_vec()?;
+    let mounts = flags.mount.iter().map(|text| mount::parse(text, around)).collect::<Result<Vec<_>, _>>()?;
     host.mounts = (!mounts.is_empty()).then_some(mounts);
     host.readonly_rootfs = flags.read_only;
     host.storage_opt = key_values("storage-opt", &flags.storage_opt, '=')?;
@@ -48,7 +47,7 @@ enum Bind {
 /// Parses `PATH`, or `SOURCE:PATH[:OPTIONS]`, in which a relative source starts with a dot.
 fn bind(text: &str, around: &Surroundings) -> Result<Bind, SpecError> {
     let fail = |reason: &str| SpecError::value("volume", text, reason);
-    let parts: Vec<&str> = text.split(':').collect_vec();
+    let parts: Vec<&str> = text.split(':').collect();
     let absolute = |path: &str| path.starts_with('/');
     match parts.as_slice() {
         [path] if absolute(path) => Ok(Bind::Anonymous((*path).to_owned())),

@@ -1,7 +1,5 @@
 //! Recognises the detach keys, which are `ctrl-p,ctrl-q` by default.
 
-use hoist_toolbox::Collect;
-
 use crate::failure::Failure;
 
 /// Finds the key sequence for detaching in typed input.
@@ -39,7 +37,7 @@ impl DetachKeys {
                     _ => Err(fail()),
                 },
             })
-            .try_collect_vec()?;
+            .collect::<Result<_, _>>()?;
         Ok(Self { keys, matched: 0 })
     }
 

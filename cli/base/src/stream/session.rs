@@ -1,7 +1,6 @@
 //! Transfers bytes, signals and window sizes until one side ends.
 
 use bytes::{Bytes, BytesMut};
-use hoist_toolbox::task;
 use serde_json::Value;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, WriteHalf},
@@ -77,7 +76,7 @@ impl Session {
         let (urgent, controls) = mpsc::unbounded_channel();
         let (done, mut written) = mpsc::channel::<()>(1);
         // A separate task writes, so that reading continues even if the other side is slow to receive.
-        task::spawn(write(writer, receive, controls, done));
+        tokio::spawn(write(writer, receive, controls, done));
         let mut buffer = BytesMut::with_capacity(16 << 10);
         loop {
             tokio::select! {

@@ -1,6 +1,5 @@
 //! Catches signals sent to this program.
 
-use hoist_toolbox::task;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::mpsc,
@@ -22,7 +21,7 @@ pub fn catch(signals: &'static [Signal]) -> std::io::Result<mpsc::UnboundedRecei
     for &(name, number) in signals {
         let mut stream = signal(SignalKind::from_raw(number))?;
         let sender = sender.clone();
-        task::spawn(async move { while stream.recv().await.is_some() && sender.send((name, number)).is_ok() {} });
+        tokio::spawn(async move { while stream.recv().await.is_some() && sender.send((name, number)).is_ok() {} });
     }
     Ok(receiver)
 }

@@ -3,7 +3,6 @@
 use bytes::{Bytes, BytesMut};
 use hoist_docker::frames;
 use hoist_toolbox::json;
-use hoist_toolbox::task;
 use serde_json::Value;
 
 use crate::{client::Client, failure::Failure, printer::Printer};
@@ -88,7 +87,7 @@ impl Wire {
             }
             Self::Container { id, .. } => {
                 let (client, id) = (client.clone(), id.clone());
-                task::spawn(async move {
+                tokio::spawn(async move {
                     // This fails if the container has exited meanwhile, which does not matter.
                     let _ = match control {
                         Control::Signal(name) => {

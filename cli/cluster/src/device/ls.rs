@@ -6,7 +6,6 @@ use hoist_cli_base::{
     format::{List, Row},
 };
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 use serde_json::Value;
 
 use super::{list, names, text};
@@ -33,14 +32,14 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     for warning in &listed.warnings {
         cx.printer.warn(warning);
     }
-    let rows = listed.devices.iter().map(row).collect_vec();
+    let rows = listed.devices.iter().map(row).collect();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
 fn row(device: &Value) -> Row {
     let holders: Vec<String> =
-        device["Holders"].as_array().into_iter().flatten().map(|holder| holder_of(device, holder)).collect_vec();
+        device["Holders"].as_array().into_iter().flatten().map(|holder| holder_of(device, holder)).collect();
     let state = match device["SetAside"].as_str() {
         Some(reason) => format!("set aside: {reason}"),
         None if device["Open"] == true => "open".to_owned(),

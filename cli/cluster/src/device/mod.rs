@@ -7,7 +7,6 @@ pub mod ls;
 
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_docker::dto::device::Devices;
-use hoist_toolbox::{Collect, Order};
 use serde_json::Value;
 
 #[hoist_toolbox::boxed(local)]
@@ -23,8 +22,8 @@ pub fn text<'a>(device: &'a Value, field: &str) -> &'a str {
 /// Returns all names of a device, the shortest first.
 pub fn names(device: &Value) -> Vec<&str> {
     let aliases = device["Aliases"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let mut names: Vec<&str> = std::iter::once(text(device, "Name")).chain(aliases).collect_vec();
-    names.order_by_key(|name| name.len());
+    let mut names: Vec<&str> = std::iter::once(text(device, "Name")).chain(aliases).collect();
+    names.sort_by_key(|name| name.len());
     names
 }
 

@@ -7,7 +7,6 @@ use hoist_cli_base::{
     format::{List, Row, time},
 };
 use hoist_docker::dto::file::File;
-use hoist_toolbox::Collect;
 use jiff::Timestamp;
 
 use super::Kind;
@@ -35,7 +34,7 @@ pub async fn run(cx: &Context, kind: Kind, args: LsArgs) -> Outcome {
     };
     let files: Vec<File> =
         cx.client.get(kind.collection()).query_opt("filters", filters(&args.filters)?).answer().await?;
-    let rows = files.iter().map(row).collect_vec();
+    let rows = files.iter().map(row).collect();
     list.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }

@@ -6,7 +6,6 @@ use hoist_cli_base::{
     format::{List, Row},
 };
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 use serde_json::Value;
 
 use super::{list, name, text};
@@ -38,7 +37,7 @@ const LIST: List<'_> = List {
 /// Lists GPUs.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
-    let rows = list(cx, &args.which).await?.iter().map(row).collect_vec();
+    let rows = list(cx, &args.which).await?.iter().map(row).collect();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
@@ -46,7 +45,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
 /// Returns a device's fields for templates.
 pub(super) fn row(device: &Value) -> Row {
     let holders: Vec<String> =
-        device["Holders"].as_array().into_iter().flatten().map(|one| holder(device, one)).collect_vec();
+        device["Holders"].as_array().into_iter().flatten().map(|one| holder(device, one)).collect();
     let state = match device["SetAside"].as_str() {
         Some(reason) if device["Faulty"] == true => format!("faulty: {reason}"),
         Some(reason) => format!("set aside: {reason}"),
@@ -65,7 +64,7 @@ pub(super) fn row(device: &Value) -> Row {
         (None, None) => String::new(),
     };
     let shown = |field: &str, of: &dyn Fn(f64) -> String| number(field).map(of).unwrap_or_default();
-    let processes = device["Processes"].as_array().into_iter().flatten().map(process).collect_vec();
+    let processes = device["Processes"].as_array().into_iter().flatten().map(process).collect::<Vec<_>>();
     Row::new()
         .set("Node", text(device, "Node"))
         .set("Device", name(device))

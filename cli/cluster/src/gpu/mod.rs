@@ -6,7 +6,6 @@ mod top;
 use hoist_args::gpu::{GpuCommand, Which};
 use hoist_cli_base::{Context, Outcome, each::each, failure::Failure};
 use hoist_docker::dto::device::Devices;
-use hoist_toolbox::Collect;
 use serde_json::{Value, json};
 
 use super::device::{names, split, text};
@@ -59,7 +58,7 @@ async fn list(cx: &Context, which: &Which) -> Result<Vec<Value>, Failure> {
     let is_gpu = |device: &Value| device["Capabilities"].as_array().into_iter().flatten().any(|one| one == "gpu");
     let wanted =
         |device: &Value| (which.all || is_gpu(device)) && node.as_ref().is_none_or(|node| device["NodeID"] == *node);
-    Ok(listed.devices.into_iter().filter(wanted).collect_vec())
+    Ok(listed.devices.into_iter().filter(wanted).collect())
 }
 
 /// Returns a device's full name, such as `nvidia.com/gpu=0`.

@@ -8,7 +8,6 @@ use hoist_cli_base::{
     format::{List, Row},
 };
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 use serde_json::Value;
 
 use super::{list, ls, name, text};
@@ -47,8 +46,8 @@ pub async fn run(cx: &Context, args: TopArgs) -> Outcome {
     loop {
         let devices = list(cx, &args.which).await?;
         let width = cx.printer.width();
-        let mut page = LIST.render(format, false, width, devices.iter().map(ls::row).collect_vec())?;
-        let processes: Vec<Row> = devices.iter().flat_map(processes).collect_vec();
+        let mut page = LIST.render(format, false, width, devices.iter().map(ls::row).collect())?;
+        let processes: Vec<Row> = devices.iter().flat_map(processes).collect();
         if format.is_none() && !processes.is_empty() {
             page.push('\n');
             page.push_str(&PROCESSES.render(None, false, width, processes)?);

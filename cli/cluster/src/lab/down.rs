@@ -6,7 +6,6 @@ use std::{
 };
 
 use hoist_cli_base::{contexts::Store as Contexts, failure::Failure, printer::Printer};
-use hoist_toolbox::Collect;
 
 use super::{
     failed, machine,
@@ -60,7 +59,7 @@ fn unmount_under(dirs: &[&PathBuf]) -> io::Result<()> {
         .filter_map(|line| line.split(' ').nth(4))
         .map(|escaped| PathBuf::from(unescape(escaped)))
         .filter(|point| dirs.iter().any(|dir| point.starts_with(dir)))
-        .collect_vec();
+        .collect();
     // Unmount in reverse order, because later mounts can be on top of earlier ones.
     points.reverse();
     let mut first = Ok(());

@@ -11,7 +11,6 @@ use hoist_cli_base::{
     failure::Failure,
 };
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
-use hoist_toolbox::Collect;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 use super::state::{Node, Place};
@@ -96,7 +95,7 @@ fn processes(place: &Place, node: &str) -> io::Result<Vec<i32>> {
 fn command_line(pid: i32) -> Vec<String> {
     // A process that has exited has no command line.
     let bytes = fs_err::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    bytes.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned()).collect_vec()
+    bytes.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned()).collect()
 }
 
 fn parent(pid: i32) -> Option<i32> {

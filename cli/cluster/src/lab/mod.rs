@@ -13,7 +13,6 @@ use std::path::Path;
 
 use hoist_args::lab::LabCommand;
 use hoist_cli_base::{Exit, Outcome, contexts::Store as Contexts, failure::Failure, printer::Printer};
-use hoist_toolbox::Collect;
 use state::{Place, State};
 
 /// Runs a command for a lab. It does not use this machine's daemon.
@@ -32,7 +31,7 @@ pub fn run(command: LabCommand, data_root: &Path, run_root: &Path, contexts: &Co
                 None => Place::names(data_root),
             };
             let labs = names.iter().map(|name| State::load(Place::of(data_root, run_root, name)?));
-            show::list(&args, &labs.try_collect_vec()?, printer)?;
+            show::list(&args, &labs.collect::<Result<Vec<_>, _>>()?, printer)?;
         }
         C::Exec(args) => return exec::run(&args, &State::load(place(&args.lab)?)?),
         C::Cut(args) => wires::cut(&args, State::load(place(&args.lab)?)?)?,

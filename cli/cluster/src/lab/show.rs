@@ -6,7 +6,6 @@ use hoist_cli_base::{
     format::{List, Row},
     printer::Printer,
 };
-use hoist_toolbox::Collect;
 
 use super::{machine, state::State};
 
@@ -44,7 +43,7 @@ pub fn list(args: &LsArgs, labs: &[State], printer: Printer) -> Result<(), Failu
                 (false, true) => Some(format!("not heard by {}", other.name)),
                 (false, false) => None,
             })
-            .collect_vec();
+            .collect();
         if !node.slow.is_empty() {
             faults.push(format!("slow ({})", node.slow));
         }

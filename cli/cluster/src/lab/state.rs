@@ -1,16 +1,16 @@
 //! A lab's definition, which is stored in a file next to its machines' data.
 
 use std::{
+    collections::BTreeSet,
     net::IpAddr,
     path::{Path, PathBuf},
 };
 
 use hoist_cli_base::failure::Failure;
 use hoist_network::lab::Lab;
-use hoist_toolbox::{Collect, DeserializeFields, json};
-use hoist_toolbox::{Order, SortedSet};
+use hoist_toolbox::json;
 use hoist_toolbox::{Replace, instance::instance};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 const VERSION: u32 = 1;
 const FILE: &str = "lab.json";
@@ -50,8 +50,8 @@ impl Place {
     pub fn names(data_root: &Path) -> Vec<String> {
         let entries = fs_err::read_dir(data_root.join("lab")).into_iter().flatten().flatten();
         let labs = entries.filter(|entry| entry.path().join(FILE).exists());
-        let mut names: Vec<String> = labs.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect_vec();
-        names.order();
+        let mut names: Vec<String> = labs.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+        names.sort();
         if names.is_empty() { vec![USUAL.to_owned()] } else { names }
     }
 
@@ -106,7 +106,7 @@ pub struct State {
 }
 
 /// The contents of the file.
-#[derive(Debug, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Record {
     version: u32,
     pub subnet: String,
@@ -114,17 +114,17 @@ pub struct Record {
     pub gateway: IpAddr,
     pub nodes: Vec<Node>,
     /// The interrupted directions: the sender, and the machine that does not receive its packets.
-    pub cuts: SortedSet<(String, String)>,
+    pub cuts: BTreeSet<(String, String)>,
 }
 
 impl Record {
     pub fn new(subnet: &str, gateway: IpAddr, nodes: Vec<Node>) -> Self {
-        Self { version: VERSION, subnet: subnet.to_owned(), gateway, nodes, cuts: SortedSet::new() }
+        Self { version: VERSION, subnet: subnet.to_owned(), gateway, nodes, cuts: BTreeSet::new() }
     }
 }
 
 /// A machine of a lab.
-#[derive(Debug, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Node {
     pub name: String,
     pub address: IpAddr,
@@ -169,11 +169,11 @@ impl State {
             .iter()
             .map(|name| {
                 self.record.nodes.iter().find(|node| node.name == *name).ok_or_else(|| {
-                    let all: Vec<&str> = self.record.nodes.iter().map(|node| node.name.as_str()).collect_vec();
+                    let all: Vec<&str> = self.record.nodes.iter().map(|node| node.name.as_str()).collect();
                     Failure::new(format!("there is no machine {name:?} in the lab"))
                         .hint(format!("the machines are {}", all.join(", ")))
                 })
             })
-            .try_collect_vec()
+            .collect()
     }
 }

@@ -13,7 +13,7 @@ use hoist_cli_base::{
     printer::Printer,
 };
 use hoist_network::{Subnet, lab::Place as Wire};
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -105,7 +105,8 @@ fn make(
         contexts.put(&meta, None)?;
     }
     std::thread::scope(|scope| {
-        let starts = record.nodes.iter().map(|node| scope.spawn(|| machine::start(place, &node.name))).collect_vec();
+        let starts: Vec<_> =
+            record.nodes.iter().map(|node| scope.spawn(|| machine::start(place, &node.name))).collect();
         starts.into_iter().try_for_each(|start| {
             start.join().unwrap_or_else(|_| Err(Failure::new("a thread that starts a machine panicked")))
         })

@@ -1,12 +1,11 @@
 //! `hoist lab cut`, `heal` and `slow`
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use hoist_args::lab::{CutArgs, HealArgs, SlowArgs};
 use hoist_cli_base::failure::Failure;
 use hoist_network::lab::Shape;
 use hoist_proto::unit;
-use hoist_toolbox::{Collect, SortedSet};
 
 use super::{
     failed,
@@ -14,8 +13,8 @@ use super::{
 };
 
 pub fn cut(args: &CutArgs, mut state: State) -> Result<(), Failure> {
-    let inside: SortedSet<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect();
-    let outside: SortedSet<String> = if args.from.is_empty() {
+    let inside: BTreeSet<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect();
+    let outside: BTreeSet<String> = if args.from.is_empty() {
         state.record.nodes.iter().map(|node| node.name.clone()).filter(|name| !inside.contains(name)).collect()
     } else {
         state.named(&args.from)?.iter().map(|node| node.name.clone()).collect()
@@ -37,7 +36,7 @@ pub fn cut(args: &CutArgs, mut state: State) -> Result<(), Failure> {
 }
 
 pub fn heal(args: &HealArgs, mut state: State) -> Result<(), Failure> {
-    let nodes: SortedSet<String> = if args.nodes.is_empty() {
+    let nodes: BTreeSet<String> = if args.nodes.is_empty() {
         state.record.nodes.iter().map(|node| node.name.clone()).collect()
     } else {
         state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect()
@@ -75,9 +74,9 @@ pub fn slow(args: &SlowArgs, mut state: State) -> Result<(), Failure> {
     }
     let words = [("rate", &args.rate), ("delay", &args.delay), ("jitter", &args.jitter)];
     let mut words: Vec<String> =
-        words.iter().filter_map(|(word, value)| Some(format!("{word} {}", value.as_deref()?))).collect_vec();
+        words.iter().filter_map(|(word, value)| Some(format!("{word} {}", value.as_deref()?))).collect();
     words.extend(args.loss.map(|loss| format!("loss {loss}%")));
-    let names: Vec<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect_vec();
+    let names: Vec<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect();
     for name in names {
         let outcome = state.place.lab().shape(&name, shape);
         if let Some(node) = state.record.nodes.iter_mut().find(|node| node.name == name) {
@@ -96,7 +95,7 @@ pub(super) fn apply(state: &State) -> Result<(), Failure> {
         let mute = |other: &&Node| {
             node.off || other.off || state.record.cuts.contains(&(other.name.clone(), node.name.clone()))
         };
-        let mut sources: Vec<IpAddr> = state.record.nodes.iter().filter(mute).map(|other| other.address).collect_vec();
+        let mut sources: Vec<IpAddr> = state.record.nodes.iter().filter(mute).map(|other| other.address).collect();
         sources.extend(node.off.then_some(state.record.gateway));
         state.place.lab().deafen(&node.name, &sources).map_err(|err| failed(&err))?;
     }

@@ -10,7 +10,6 @@ use hoist_cli_base::{
     format::Kind,
 };
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 use serde_json::Value;
 
 use super::path;
@@ -24,7 +23,7 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
     let (found, failures) =
         gather(cx, &args.nodes, |name| async move { Ok(cx.client.get(path(name)).read().await?) }).await;
     if args.pretty {
-        cx.printer.text(found.iter().map(pretty).collect_vec().join("\n"))?;
+        cx.printer.text(found.iter().map(pretty).collect::<Vec<_>>().join("\n"))?;
         return inspected(cx, Some(""), Kind::Node, Vec::new(), &failures);
     }
     inspected(cx, args.format.as_deref(), Kind::Node, found, &failures)

@@ -6,7 +6,6 @@ use hoist_cli_base::{
     client::filters,
     format::{List, Row},
 };
-use hoist_toolbox::{Collect, Order};
 use serde_json::Value;
 
 const LIST: List<'_> = List {
@@ -31,8 +30,8 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     let mut nodes: Vec<Value> = cx.client.get("/nodes").query_opt("filters", filters(&args.filters)?).read().await?;
     let info: Value = cx.client.get("/info").read().await?;
     let swarm = &info["Swarm"];
-    nodes.order_by(|a, b| text(&a["Description"]["Hostname"]).cmp(&text(&b["Description"]["Hostname"])));
-    let rows = nodes.iter().map(|node| row(node, swarm)).collect_vec();
+    nodes.sort_by(|a, b| text(&a["Description"]["Hostname"]).cmp(&text(&b["Description"]["Hostname"])));
+    let rows = nodes.iter().map(|node| row(node, swarm)).collect();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }

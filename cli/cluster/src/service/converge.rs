@@ -1,6 +1,9 @@
 //! Waits until a service has converged, and shows its progress.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
 
 use hoist_cli_base::{
     Context, Exit, Outcome,
@@ -8,7 +11,6 @@ use hoist_cli_base::{
     progress::{Board, Mode, Step},
 };
 use hoist_docker::dto::{service as dto, task::Task};
-use hoist_toolbox::{SortedMap, SortedSet};
 use serde_json::json;
 
 use super::{ls, only};
@@ -24,7 +26,7 @@ const MONITOR: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Look {
     /// The newest task of each slot by name: its state, and whether it has reached the wanted one.
-    places: SortedMap<String, (String, bool)>,
+    places: BTreeMap<String, (String, bool)>,
     wanted: usize,
     there: usize,
     /// The number of running tasks with an older definition.
@@ -104,16 +106,16 @@ async fn look(cx: &Context, service: &dto::Service, job: bool) -> Result<Look, F
     let tasks = |filter: serde_json::Value| cx.client.get("/tasks").query("filters", filter.to_string());
     let all: Vec<Task> = tasks(json!({ "service": [service.id] })).answer().await?;
     let current: Vec<Task> = tasks(json!({ "service": [service.id], "_up-to-date": ["true"] })).answer().await?;
-    let current: SortedSet<String> = current.into_iter().map(|task| task.id).collect();
+    let current: BTreeSet<String> = current.into_iter().map(|task| task.id).collect();
     Ok(judge(service, &all, &current, job))
 }
 
-fn judge(service: &dto::Service, all: &[Task], current: &SortedSet<String>, job: bool) -> Look {
+fn judge(service: &dto::Service, all: &[Task], current: &BTreeSet<String>, job: bool) -> Look {
     let wanted_now =
         |task: &&Task| matches!(task.desired_state.as_str(), "ready" | "accepted" | "running" | "complete");
     let status = service.service_status.clone().unwrap_or_default();
     let mut look = Look::default();
-    let mut newest: SortedMap<(u32, &str), &Task> = SortedMap::new();
+    let mut newest: BTreeMap<(u32, &str), &Task> = BTreeMap::new();
     for task in all.iter().filter(|task| current.contains(&task.id)).filter(wanted_now) {
         let place = newest.entry((task.slot, if task.slot == 0 { &task.node_id } else { "" })).or_insert(task);
         if task.created_at > place.created_at {
@@ -181,7 +183,7 @@ mod tests {
             task("b", 2, "running", "running"),
             task("c", 2, "shutdown", "shutdown"),
         ];
-        let ids = |ids: &[&str]| ids.iter().map(|id| (*id).to_owned()).collect::<SortedSet<_>>();
+        let ids = |ids: &[&str]| ids.iter().map(|id| (*id).to_owned()).collect::<BTreeSet<_>>();
         let look = judge(&service, &all, &ids(&["a", "b"]), false);
         assert_eq!((look.wanted, look.there, look.old, look.dead), (2, 2, 0, None));
         let look = judge(&service, &all, &ids(&["a"]), false);

@@ -9,7 +9,6 @@ use hoist_cli_base::{
 };
 use hoist_docker::dto::task::Task;
 use hoist_proto::unit;
-use hoist_toolbox::{Collect, Order};
 use serde_json::Value;
 
 use super::{get, only};
@@ -46,7 +45,7 @@ async fn find(cx: &Context, name: &str) -> Result<String, Failure> {
     let service = get(cx, service).await?;
     let mut tasks: Vec<Task> = cx.client.get("/tasks").query("filters", only("service", &service.id)).answer().await?;
     tasks.retain(|task| task.slot == slot);
-    tasks.order_by(|a, b| a.created_at.cmp(&b.created_at));
+    tasks.sort_by(|a, b| a.created_at.cmp(&b.created_at));
     let newest = tasks.pop().ok_or_else(|| Failure::new(format!("task {name} does not exist")))?;
     Ok(newest.id)
 }
@@ -79,7 +78,7 @@ fn text(found: &Value) -> String {
     if !home.is_empty() {
         out.push_str(&format!("{home}\n"));
     }
-    let others: Vec<&Value> = suitable.iter().filter(|node| word(&node["node"]) != here).collect_vec();
+    let others: Vec<&Value> = suitable.iter().filter(|node| word(&node["node"]) != here).collect();
     let count = placement["suitable_count"].as_u64().unwrap_or(0);
     if !others.is_empty() {
         out.push_str(&format!("other suitable nodes ({count} suitable in total, best first):\n"));
@@ -91,7 +90,7 @@ fn text(found: &Value) -> String {
     if !refused.is_empty() {
         out.push_str("unsuitable nodes:\n");
         for refusal in refused {
-            let nodes: Vec<String> = refusal["nodes"].as_array().into_iter().flatten().map(word).collect_vec();
+            let nodes: Vec<String> = refusal["nodes"].as_array().into_iter().flatten().map(word).collect();
             out.push_str(&format!("  {}: {}\n", word(&refusal["reason"]), nodes.join(", ")));
         }
     }

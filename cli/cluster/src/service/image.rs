@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use hoist_cli_base::{Context, client::path_segment, credentials};
 use hoist_docker::dto::service as dto;
-use hoist_toolbox::Collect;
 
 /// How long to wait for a registry. Nodes can also find the image by its name alone.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -38,7 +37,7 @@ pub async fn resolve(cx: &Context, spec: &mut dto::ServiceSpec) {
     spec.task_template.placement.get_or_insert_default().platforms = platforms
         .iter()
         .map(|platform| dto::Platform { architecture: text(&platform["architecture"]), os: text(&platform["os"]) })
-        .collect_vec();
+        .collect();
 }
 
 /// Returns the image's name with its current digest at the registry, or only the name if the digest is unknown.

@@ -1,5 +1,7 @@
 //! `hoist service logs`
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
 use hoist_args::service::LogsArgs;
 use hoist_cli_base::{
@@ -10,7 +12,6 @@ use hoist_cli_base::{
     stream::{Arrival, Wire},
 };
 use hoist_docker::dto::{service as dto, task::Task};
-use hoist_toolbox::{Collect, SortedMap};
 use http_body_util::BodyExt;
 
 use super::{hint, node_names, path};
@@ -81,16 +82,16 @@ async fn target(cx: &Context, name: &str) -> Result<(String, bool, dto::Service)
 /// The names of the service and the nodes, and the slots of its tasks.
 struct Names {
     service: String,
-    slots: SortedMap<String, u32>,
-    nodes: SortedMap<String, String>,
+    slots: BTreeMap<String, u32>,
+    nodes: BTreeMap<String, String>,
 }
 
 impl Names {
     async fn load(cx: &Context, service: &dto::Service, args: &LogsArgs) -> Self {
-        let nodes = if args.no_resolve { SortedMap::new() } else { node_names(cx).await };
+        let nodes = if args.no_resolve { BTreeMap::new() } else { node_names(cx).await };
         let filter = super::only("service", &service.id);
         let tasks: Vec<Task> = cx.client.get("/tasks").query("filters", filter).answer().await.unwrap_or_default();
-        let slots = tasks.into_iter().map(|task| (task.id, task.slot)).collect::<SortedMap<_, _>>();
+        let slots = tasks.into_iter().map(|task| (task.id, task.slot)).collect::<BTreeMap<_, _>>();
         let service = if args.no_resolve { service.id.clone() } else { service.spec.name.clone() };
         Self { service, slots, nodes }
     }
@@ -103,7 +104,7 @@ impl Names {
             false => ("", &*text),
         };
         let (details, rest) = rest.split_once(' ').unwrap_or((rest, ""));
-        let found: SortedMap<&str, &str> = details.split(',').filter_map(|pair| pair.split_once('=')).collect();
+        let found: BTreeMap<&str, &str> = details.split(',').filter_map(|pair| pair.split_once('=')).collect();
         let get = |key: &str| found.get(key).copied().unwrap_or_default();
         let (task, node) = (get("com.docker.swarm.task.id"), get("com.docker.swarm.node.id"));
         let cut = |id: &str| if args.no_trunc { id.to_owned() } else { id.chars().take(12).collect() };
@@ -124,7 +125,7 @@ impl Names {
                 .iter()
                 .filter(|(key, _)| !key.starts_with("com.docker.swarm."))
                 .map(|(key, value)| format!("{key}={value}"))
-                .collect_vec();
+                .collect();
             if !others.is_empty() {
                 out.push_str(&format!("{} ", others.join(",")));
             }

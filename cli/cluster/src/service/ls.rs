@@ -8,7 +8,6 @@ use hoist_cli_base::{
     format::{List, Row, short},
 };
 use hoist_docker::dto::service as dto;
-use hoist_toolbox::{Collect, Order};
 
 const LIST: List<'_> = List {
     headings: &[
@@ -35,7 +34,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
 #[hoist_toolbox::boxed(local)]
 pub async fn show(cx: &Context, filters: Option<String>, format: Option<&str>, quiet: bool) -> Outcome {
     let services = list(cx, filters).await?;
-    let rows = services.iter().map(row).collect_vec();
+    let rows = services.iter().map(row).collect();
     LIST.print(cx.printer, format, quiet, false, rows)?;
     Ok(Exit::OK)
 }
@@ -45,7 +44,7 @@ pub async fn show(cx: &Context, filters: Option<String>, format: Option<&str>, q
 pub async fn list(cx: &Context, filters: Option<String>) -> Result<Vec<dto::Service>, Failure> {
     let mut services: Vec<dto::Service> =
         cx.client.get("/services").query("status", "true").query_opt("filters", filters).answer().await?;
-    services.order_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     Ok(services)
 }
 
@@ -104,6 +103,6 @@ pub fn ports(ports: &[dto::PortConfig]) -> String {
         .iter()
         .filter(|port| port.publish_mode != "host" && port.published_port != 0)
         .map(|port| format!("*:{}->{}/{}", port.published_port, port.target_port, port.protocol))
-        .collect_vec();
+        .collect();
     shown.join(", ")
 }

@@ -15,9 +15,11 @@ pub mod rollback;
 pub mod scale;
 pub mod update;
 
+use std::collections::BTreeMap;
+
 use hoist_cli_base::{Context, client::path_segment, failure::Failure, spec};
 use hoist_docker::dto::{file::File, service as dto};
-use hoist_toolbox::{SortedMap, suggest};
+use hoist_toolbox::suggest;
 use serde_json::json;
 
 /// Returns a service's path in the API.
@@ -61,7 +63,7 @@ async fn files(cx: &Context, secrets: bool, configs: bool) -> Result<spec::servi
 
 /// Returns the names of nodes by ID; empty if the nodes cannot be listed.
 #[hoist_toolbox::boxed(local)]
-pub async fn node_names(cx: &Context) -> SortedMap<String, String> {
+pub async fn node_names(cx: &Context) -> BTreeMap<String, String> {
     let nodes = cx.client.get("/nodes").read::<Vec<serde_json::Value>>().await.unwrap_or_default();
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
     nodes.iter().map(|node| (text(&node["ID"]), text(&node["Description"]["Hostname"]))).collect()

@@ -1,6 +1,6 @@
 //! `service inspect --pretty`: shows a service in a readable format.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use hoist_cli_base::format::time;
 use hoist_docker::dto::{
@@ -8,7 +8,6 @@ use hoist_docker::dto::{
     service::{self as dto, FileTarget},
 };
 use hoist_proto::unit;
-use hoist_toolbox::{Collect, SortedMap};
 use jiff::Timestamp;
 
 use super::ls;
@@ -52,7 +51,7 @@ pub fn pretty(service: &dto::Service) -> String {
     }
     resources(&mut out, spec.task_template.resources.as_ref());
     if !spec.task_template.networks.is_empty() {
-        let names: Vec<&str> = spec.task_template.networks.iter().map(|network| network.target.as_str()).collect_vec();
+        let names: Vec<&str> = spec.task_template.networks.iter().map(|network| network.target.as_str()).collect();
         out.line(format!("Networks: {} ", names.join(" ")));
     }
     let endpoint = spec.endpoint_spec.clone().unwrap_or_default();
@@ -85,7 +84,7 @@ impl Text {
         }
     }
 
-    fn pairs(&mut self, head: &str, pairs: &SortedMap<String, String>) {
+    fn pairs(&mut self, head: &str, pairs: &BTreeMap<String, String>) {
         if !pairs.is_empty() {
             self.line(format!("{head}:"));
             pairs.iter().for_each(|(key, value)| self.line(format!("  {key}: {value}")));
@@ -110,7 +109,7 @@ fn placement(out: &mut Text, task: &dto::TaskSpec) {
         .iter()
         .filter_map(|preference| preference.spread.as_ref())
         .map(|spread| format!("spread={}", spread.spread_descriptor))
-        .collect_vec();
+        .collect();
     if !spread.is_empty() {
         out.line(format!(" Preferences:\t[{}]", spread.join(" ")));
     }
@@ -191,8 +190,8 @@ fn container_spec(out: &mut Text, spec: &dto::ContainerSpec) {
             out.line(format!("  Source:\t{source}"));
         }
     };
-    files("Configs", spec.configs.iter().map(|config| (&config.file, &config.config_name)).collect_vec());
-    files("Secrets", spec.secrets.iter().map(|secret| (&secret.file, &secret.secret_name)).collect_vec());
+    files("Configs", spec.configs.iter().map(|config| (&config.file, &config.config_name)).collect());
+    files("Secrets", spec.secrets.iter().map(|secret| (&secret.file, &secret.secret_name)).collect());
 }
 
 fn resources(out: &mut Text, resources: Option<&dto::Resources>) {

@@ -1,5 +1,7 @@
 //! `hoist service ps`
 
+use std::collections::BTreeMap;
+
 use hoist_args::service::{PsArgs, TaskList};
 use hoist_cli_base::{
     Context, Exit, Outcome, client,
@@ -7,8 +9,7 @@ use hoist_cli_base::{
     format::{List, Row, time},
 };
 use hoist_docker::dto::{service as dto, task::Task};
-use hoist_toolbox::{Collect, json};
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::json;
 use jiff::Timestamp;
 use serde_json::json;
 
@@ -51,17 +52,17 @@ pub async fn run(cx: &Context, args: PsArgs) -> Outcome {
 }
 
 /// Returns the filters of `--filter`.
-pub fn own_filters(list: &TaskList) -> Result<SortedMap<String, Vec<String>>, Failure> {
+pub fn own_filters(list: &TaskList) -> Result<BTreeMap<String, Vec<String>>, Failure> {
     let filter = client::filters(&list.filters)?.unwrap_or_else(|| "{}".to_owned());
     Ok(json::from_str(&filter)?)
 }
 
 /// Shows the tasks that match the filters; returns their number.
 #[hoist_toolbox::boxed(local)]
-pub async fn show(cx: &Context, filter: &SortedMap<String, Vec<String>>, list: &TaskList) -> Result<usize, Failure> {
+pub async fn show(cx: &Context, filter: &BTreeMap<String, Vec<String>>, list: &TaskList) -> Result<usize, Failure> {
     let mut tasks: Vec<Task> = cx.client.get("/tasks").query("filters", json!(filter).to_string()).answer().await?;
     let services: Vec<dto::Service> = cx.client.get("/services").answer().await?;
-    let nodes = if list.no_resolve { SortedMap::new() } else { node_names(cx).await };
+    let nodes = if list.no_resolve { BTreeMap::new() } else { node_names(cx).await };
     let service_name = |id: &str| match services.iter().find(|service| service.id == id) {
         Some(service) if !list.no_resolve => service.spec.name.clone(),
         _ => id.to_owned(),
@@ -74,7 +75,7 @@ pub async fn show(cx: &Context, filter: &SortedMap<String, Vec<String>>, list: &
     // The newest task of each slot comes first. Global services have a node in place of a slot.
     let node = |task: &Task| if task.slot == 0 { task.node_id.clone() } else { String::new() };
     let key = |task: &Task| (service_name(&task.service_id), task.slot, node(task));
-    tasks.order_by(|a, b| key(a).cmp(&key(b)).then_with(|| b.created_at.cmp(&a.created_at)));
+    tasks.sort_by(|a, b| key(a).cmp(&key(b)).then_with(|| b.created_at.cmp(&a.created_at)));
     let mut rows = Vec::new();
     let mut before = String::new();
     for task in &tasks {
@@ -119,5 +120,5 @@ fn error(text: &str, whole: bool) -> String {
 
 fn ports(task: &Task) -> String {
     let one = |port: &dto::PortConfig| format!("*:{}->{}/{}", port.published_port, port.target_port, port.protocol);
-    task.status.port_status.ports.iter().map(one).collect_vec().join(",")
+    task.status.port_status.ports.iter().map(one).collect::<Vec<_>>().join(",")
 }

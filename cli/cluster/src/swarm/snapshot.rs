@@ -1,6 +1,7 @@
 //! `hoist swarm snapshot save` and `hoist swarm snapshot restore`
 
 use std::{
+    collections::BTreeMap,
     io::{self, BufRead, IsTerminal},
     path::Path,
 };
@@ -13,7 +14,7 @@ use hoist_cli_base::{
 };
 use hoist_docker::dto::{service::Service, swarm::SNAPSHOT_KEY as KEY};
 use hoist_link::UnlockKey;
-use hoist_toolbox::{Collect, Replace, SortedMap};
+use hoist_toolbox::Replace;
 use serde_json::Value;
 
 /// Writes the cluster's whole state to an encrypted file.
@@ -40,7 +41,7 @@ pub async fn save(cx: &Context, args: SaveArgs) -> Outcome {
     }
     let images = images(cx).await?;
     let local: Vec<&str> =
-        images.iter().filter(|(_, found)| **found == Found::Built).map(|(name, _)| &**name).collect_vec();
+        images.iter().filter(|(_, found)| **found == Found::Built).map(|(name, _)| &**name).collect();
     if !local.is_empty() {
         cx.printer.warn(format!(
             "the file does not contain images, and these images of services are not in a registry: {0}. Save them too: \
@@ -61,9 +62,9 @@ enum Found {
 }
 
 /// Returns the origin of each service's image.
-async fn images(cx: &Context) -> Result<SortedMap<String, Found>, Failure> {
+async fn images(cx: &Context) -> Result<BTreeMap<String, Found>, Failure> {
     let services: Vec<Service> = cx.client.get("/services").answer().await?;
-    let mut images = SortedMap::new();
+    let mut images = BTreeMap::new();
     for service in services {
         let Some(name) = service.spec.task_template.container_spec.map(|container| container.image) else { continue };
         if images.contains_key(&name) {
@@ -113,7 +114,7 @@ pub async fn restore(cx: &Context, args: RestoreArgs) -> Outcome {
     ))?;
     let images = images(cx).await?;
     let missing: Vec<&str> =
-        images.iter().filter(|(_, found)| **found == Found::Missing).map(|(name, _)| &**name).collect_vec();
+        images.iter().filter(|(_, found)| **found == Found::Missing).map(|(name, _)| &**name).collect();
     if !missing.is_empty() {
         cx.printer.warn(format!(
             "this machine does not have these images of services: {}. Load those that are not in a registry or on a \

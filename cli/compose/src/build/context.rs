@@ -10,7 +10,6 @@ use hoist_cli_base::{Context, client::reader_body, failure::Failure};
 use hoist_docker::dto::build::{BuildOrder, ContextAnswer, ContextRef};
 use hoist_proto::unit;
 use hoist_toolbox::text_file;
-use hoist_toolbox::{Collect, task};
 use tokio_util::io::SyncIoBridge;
 
 use super::View;
@@ -191,7 +190,7 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut View) -> R
     let whole = fs_err::canonicalize(dir)?;
     let rules = IgnoreFile::parse(".dockerignore", ignore).map_err(|error| Failure::new(error.to_string()))?;
     let root = whole.clone();
-    let manifest: Manifest = task::spawn_blocking(move || walk(&root, &rules))
+    let manifest: Manifest = tokio::task::spawn_blocking(move || walk(&root, &rules))
         .await
         .map_err(|error| Failure::new(format!("cannot read the context: {error}")))?
         .map_err(|error| Failure::from_error(&error))?;
@@ -218,7 +217,7 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut View) -> R
             .largest(3)
             .into_iter()
             .map(|(name, bytes)| format!("{name} ({})", unit::format_bytes(bytes)))
-            .collect_vec();
+            .collect();
         view.say(&format!(
             "sending a context of {}; largest entries: {}; list what the build does not need in .dockerignore",
             unit::format_bytes(size),
@@ -227,7 +226,7 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut View) -> R
     }
     let (reader, writer) = tokio::io::duplex(512 << 10);
     let missing = answer.missing.clone();
-    let work = task::spawn_blocking(move || {
+    let work = tokio::task::spawn_blocking(move || {
         let mut bridge = std::io::BufWriter::with_capacity(256 << 10, SyncIoBridge::new(writer));
         write_files(&whole, &manifest, &missing, &mut bridge, &mut |_| {})
     });

@@ -6,7 +6,6 @@ use hoist_cli_base::{
     failure::Failure,
 };
 use hoist_docker::dto::build::LoginAnswer;
-use hoist_toolbox::task;
 
 /// Sends the daemon the credentials for a registry. If they cannot be read, returns a warning instead of failing, as
 /// public images need none.
@@ -16,7 +15,7 @@ pub async fn answer(cx: &Context, id: String, registry: String) -> Result<Option
         let found = Config::load(&dir).and_then(|config| config.credentials(of_host(&registry)));
         found.map_err(|failure| without_login(&registry, &failure))
     };
-    let found = task::spawn_blocking(find).await;
+    let found = tokio::task::spawn_blocking(find).await;
     let found = found.map_err(|error| Failure::new(format!("cannot look up credentials: {error}")))?;
     let (auth, warning) = match found {
         Ok(found) => (found.map(|found| found.header()), None),

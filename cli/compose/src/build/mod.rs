@@ -19,7 +19,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use hoist_args::build::{BuildArgs, Progress};
 use hoist_build::BuildResult;
 use hoist_cli_base::{Context, Exit, Outcome, client::Host, failure::Failure};
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 
 use options::Call;
 
@@ -110,7 +110,7 @@ async fn prepare(cx: &Context, job: Job, view: &mut View) -> Result<Ready, Failu
         context::send_all(cx, source, file, inline, contexts, &mut order, &mut sent, view).await?;
         context::send_caches(cx, &mut order, &mut sent, view).await?;
         let caches = output::caches(&order.cache_to)?;
-        order.outputs = destinations.iter().map(|destination| destination.order.clone()).collect_vec();
+        order.outputs = destinations.iter().map(|destination| destination.order.clone()).collect();
         order.answers_logins = true;
         Ok(caches)
     };

@@ -1,6 +1,6 @@
 //! Converts flags to a build.
 
-use std::env::VarError;
+use std::{collections::BTreeMap, env::VarError};
 
 use base64::Engine as _;
 use hoist_args::build::BuildArgs;
@@ -11,7 +11,6 @@ use hoist_proto::{
     spec::{Resources, Ulimit},
     unit,
 };
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::builders;
 use super::{
@@ -43,8 +42,9 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
     let attestations = attestations(args.provenance.as_deref(), args.sbom.as_deref(), &args.attests)?;
     let resources = resources(&args)?;
     let tags = args.tags;
-    let contexts = args.build_contexts.iter().map(|entry| pair("build-context", entry)).try_collect_vec()?;
-    let mut build_args = SortedMap::new();
+    let contexts =
+        args.build_contexts.iter().map(|entry| pair("build-context", entry)).collect::<Result<Vec<_>, _>>()?;
+    let mut build_args = BTreeMap::new();
     for entry in &args.build_args {
         match entry.split_once('=') {
             Some((name, value)) => drop(build_args.insert(name.to_owned(), value.to_owned())),
@@ -59,7 +59,7 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
         Wanted { load: args.load, push: args.push, named: !tags.is_empty(), epoch: source_date_epoch.is_some() };
     let destinations = destinations(&args.outputs, wanted)?;
     let (annotations, index_annotations) = annotations(&args.annotations)?;
-    let mut secrets = SortedMap::new();
+    let mut secrets = BTreeMap::new();
     for entry in &args.secrets {
         let (id, bytes) = secret(entry)?;
         secrets.insert(id, base64::prelude::BASE64_STANDARD.encode(bytes));
@@ -76,17 +76,17 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
         no_cache_filter: args.no_cache_filter,
         pull: args.pull,
         network: args.network,
-        extra_hosts: args.add_hosts.iter().map(|entry| host(entry)).try_collect_vec()?,
+        extra_hosts: args.add_hosts.iter().map(|entry| host(entry)).collect::<Result<_, _>>()?,
         shm_size,
-        ulimits: args.ulimits.iter().map(|entry| ulimit(entry)).try_collect_vec()?,
+        ulimits: args.ulimits.iter().map(|entry| ulimit(entry)).collect::<Result<_, _>>()?,
         cgroup_parent: args.cgroup_parent,
         secrets,
-        ssh: args.ssh.iter().map(|entry| agent(entry)).collect::<Result<SortedMap<_, _>, _>>()?,
+        ssh: args.ssh.iter().map(|entry| agent(entry)).collect::<Result<BTreeMap<_, _>, _>>()?,
         allow: args.allow,
         tags,
         source_date_epoch,
-        cache_from: args.cache_from.iter().map(|entry| cache(entry)).try_collect_vec()?,
-        cache_to: args.cache_to.iter().map(|entry| cache(entry)).try_collect_vec()?,
+        cache_from: args.cache_from.iter().map(|entry| cache(entry)).collect::<Result<_, _>>()?,
+        cache_to: args.cache_to.iter().map(|entry| cache(entry)).collect::<Result<_, _>>()?,
         attestations,
         resources,
         check: args.check,
@@ -158,7 +158,7 @@ pub fn call(args: &BuildArgs) -> Result<(Call, bool), Failure> {
 pub fn attestations(provenance: Option<&str>, sbom: Option<&str>, attests: &[String]) -> Result<Attestations, Failure> {
     let mut found = Attestations::default();
     let named = provenance.map(|text| ("provenance", text)).into_iter().chain(sbom.map(|text| ("sbom", text)));
-    let mut entries: Vec<(String, String)> = named.map(|(kind, text)| (kind.to_owned(), text.to_owned())).collect_vec();
+    let mut entries: Vec<(String, String)> = named.map(|(kind, text)| (kind.to_owned(), text.to_owned())).collect();
     for entry in attests {
         let mut kind = None;
         let rest: Vec<&str> = entry
@@ -170,7 +170,7 @@ pub fn attestations(provenance: Option<&str>, sbom: Option<&str>, attests: &[Str
                 }
                 None => true,
             })
-            .collect_vec();
+            .collect();
         let kind =
             kind.ok_or_else(|| Failure::usage(format!("invalid value '{entry}' for '--attest': type= is missing")))?;
         entries.push((kind, rest.join(",")));
@@ -223,14 +223,14 @@ fn pair(flag: &str, entry: &str) -> Result<(String, String), Failure> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-fn pairs(flag: &str, entries: &[String]) -> Result<SortedMap<String, String>, Failure> {
+fn pairs(flag: &str, entries: &[String]) -> Result<BTreeMap<String, String>, Failure> {
     entries
         .iter()
         .map(|entry| if entry.contains('=') { pair(flag, entry) } else { Ok((entry.clone(), String::new())) })
         .collect()
 }
 
-type Annotations = SortedMap<String, String>;
+type Annotations = BTreeMap<String, String>;
 
 /// Parses `NAME=VALUE`, optionally with the prefix `manifest:`, `index:` or both. Returns the annotations for the
 /// manifests and those for the index.
@@ -279,7 +279,7 @@ fn ulimit(entry: &str) -> Result<Ulimit, Failure> {
 
 /// Parses `id=…,src=FILE` or `id=…,env=NAME`. An id alone is the name of a variable or a file.
 pub fn secret(entry: &str) -> Result<(String, Vec<u8>), Failure> {
-    let mut fields = SortedMap::new();
+    let mut fields = BTreeMap::new();
     for part in entry.split(',') {
         let (key, value) = part.split_once('=').unwrap_or(("id", part));
         let key = match key {
@@ -340,7 +340,7 @@ pub fn agent(entry: &str) -> Result<(String, String), Failure> {
 
 /// Parses the name of an image, or `type=…,key=value,…`.
 pub fn cache(entry: &str) -> Result<CacheLocation, Failure> {
-    let mut options = SortedMap::new();
+    let mut options = BTreeMap::new();
     if !entry.contains('=') {
         options.insert("ref".to_owned(), entry.to_owned());
         return Ok(CacheLocation { kind: "registry".to_owned(), options });
@@ -393,11 +393,11 @@ mod tests {
     #[test]
     fn manifests_are_annotated_and_the_index() {
         let read = |entry: &str| annotations(&[entry.to_owned()]).map_err(|failure| failure.message);
-        let one = |name: &str, value: &str| SortedMap::from([(name.to_owned(), value.to_owned())]);
+        let one = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
         for entry in ["a.b=c", "manifest:a.b=c"] {
-            assert_eq!(read(entry).unwrap(), (one("a.b", "c"), SortedMap::new()));
+            assert_eq!(read(entry).unwrap(), (one("a.b", "c"), BTreeMap::new()));
         }
-        assert_eq!(read("index:a=b").unwrap(), (SortedMap::new(), one("a", "b")));
+        assert_eq!(read("index:a=b").unwrap(), (BTreeMap::new(), one("a", "b")));
         assert_eq!(read("manifest,index:a=b").unwrap(), (one("a", "b"), one("a", "b")));
         assert_eq!(read("x:y=z:w").unwrap().0, one("x:y", "z:w"));
         for entry in ["manifest[linux/amd64]:a=b", "manifest-descriptor:a=b", "index,index-descriptor:a=b"] {

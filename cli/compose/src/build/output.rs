@@ -7,7 +7,6 @@ use hoist_build::CacheLocation;
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_cli_engine::container::archive;
 use hoist_docker::dto::build::OutputOrder;
-use hoist_toolbox::task;
 use http_body_util::BodyExt;
 use tokio::io::AsyncWriteExt;
 use tokio_util::io::SyncIoBridge;
@@ -33,7 +32,7 @@ pub async fn fetch_all(cx: &Context, id: &str, destinations: &[Destination]) -> 
                 }
                 archive::unpack(bridge, &to, true, owners).map(drop)
             };
-            task::spawn_blocking(work)
+            tokio::task::spawn_blocking(work)
                 .await
                 .map_err(|error| Failure::new(format!("cannot unpack the output: {error}")))??;
             continue;
@@ -92,7 +91,7 @@ pub async fn fetch_caches(cx: &Context, id: &str, first: usize, paths: &[PathBuf
             }
             Ok(())
         };
-        task::spawn_blocking(work)
+        tokio::task::spawn_blocking(work)
             .await
             .map_err(|error| Failure::new(format!("cannot unpack the output: {error}")))??;
     }

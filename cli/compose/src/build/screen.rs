@@ -9,7 +9,6 @@ use hoist_args::build::Progress;
 use hoist_build::{BuildEvent, StepId};
 use hoist_cli_base::{escape, printer::Printer, progress::Canvas};
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 use indexmap::IndexMap;
 use serde::Serialize;
 
@@ -225,7 +224,7 @@ impl Screen {
 
     fn lines(&self, width: usize, height: usize, now: Instant) -> Vec<String> {
         let over = |step: &&Step| !matches!(step.state, State::Planned | State::Running);
-        let shown: Vec<&Step> = self.steps.values().filter(|step| step.state != State::Planned).collect_vec();
+        let shown: Vec<&Step> = self.steps.values().filter(|step| step.state != State::Planned).collect();
         let done = shown.iter().filter(|step| over(step)).count();
         let elapsed = (now - self.begun).as_secs_f64();
         let mut lines = vec![format!("[+] Building {elapsed:.1}s ({done}/{})", self.steps.len())];
@@ -254,7 +253,7 @@ impl Screen {
             return Vec::new();
         }
         let skip = step.lines.len().saturating_sub(count);
-        step.lines.iter().skip(skip).map(String::as_str).collect_vec()
+        step.lines.iter().skip(skip).map(String::as_str).collect()
     }
 
     fn line(&self, step: &Step, width: usize, now: Instant) -> String {

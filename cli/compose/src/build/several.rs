@@ -1,11 +1,12 @@
 //! Runs several builds in parallel, each as soon as the builds that it depends on are done. The daemon runs steps that
 //! they have in common only once.
 
+use std::collections::BTreeMap;
+
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hoist_args::build::Progress;
 use hoist_build::BuildResult;
 use hoist_cli_base::{Context, failure::Failure};
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::{Job, perform, prepare, view::Views};
 
@@ -21,7 +22,7 @@ pub struct Part {
 #[derive(Debug, Default)]
 pub struct Several {
     /// The results by name; builds that were only checked have none.
-    pub results: SortedMap<String, BuildResult>,
+    pub results: BTreeMap<String, BuildResult>,
     /// Whether any build's checks found something.
     pub found: bool,
 }
@@ -45,13 +46,13 @@ pub async fn several(
     cx: &Context,
     (kind, parts): (&str, &[Part]),
     How { progress, check, at_once }: How,
-    mut job: impl FnMut(&str, &SortedMap<String, BuildResult>) -> Result<Job, Failure>,
+    mut job: impl FnMut(&str, &BTreeMap<String, BuildResult>) -> Result<Job, Failure>,
 ) -> Result<Several, Failure> {
     let views = Views::new(cx.printer, progress);
     let alone = parts.len() == 1;
     // Send one context at a time: most builds share a directory, which is then sent only once.
     let sending = tokio::sync::Mutex::new(());
-    let mut waiting: Vec<&Part> = parts.iter().collect_vec();
+    let mut waiting: Vec<&Part> = parts.iter().collect();
     let mut running = FuturesUnordered::new();
     let mut done: Vec<String> = Vec::new();
     let mut several = Several::default();

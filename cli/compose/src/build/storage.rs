@@ -9,14 +9,14 @@ use hoist_cli_base::{
 };
 use hoist_cli_engine::prompt::confirm;
 use hoist_proto::unit;
-use hoist_toolbox::{Collect, DeserializeFields};
+use serde::Deserialize;
 
 use super::builders;
 
 /// Removes build cache as the order says; returns the text about it and the space that is free now.
 #[hoist_toolbox::boxed(local)]
 pub async fn remove(cx: &Context, order: &serde_json::Value) -> Result<(String, u64), Failure> {
-    #[derive(DeserializeFields)]
+    #[derive(Deserialize)]
     struct Answer {
         removed: Vec<String>,
         reclaimed: u64,
@@ -106,7 +106,7 @@ pub async fn du(cx: &Context, args: DuArgs) -> Outcome {
                 .set("UsageCount", i64::try_from(entry.usage_count).unwrap_or(i64::MAX))
                 .set("Parents", entry.parents.join(","))
         };
-        LIST.print(cx.printer, args.format.format.as_deref(), false, true, entries.iter().map(row).collect_vec())?;
+        LIST.print(cx.printer, args.format.format.as_deref(), false, true, entries.iter().map(row).collect())?;
         return Ok(Exit::OK);
     }
     let mut text = String::new();

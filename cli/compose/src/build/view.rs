@@ -10,7 +10,6 @@ use hoist_build::{
 use hoist_cli_base::{failure::Failure, printer::Printer};
 use hoist_docker::dto::build::BuildFailure;
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 
 use super::screen::{Lane, Screen, first_line};
 
@@ -188,7 +187,7 @@ impl View {
             let mut screen = self.screen();
             screen.keep();
             match screen.failed(&self.lane) {
-                Some(step) => (step.name.clone(), step.lines.iter().cloned().collect_vec()),
+                Some(step) => (step.name.clone(), step.lines.iter().cloned().collect()),
                 None => (String::new(), Vec::new()),
             }
         };

@@ -1,5 +1,7 @@
 //! Runs a project in the foreground: shows its output, and handles Ctrl-C and containers that stop.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use hoist_cli_base::{
     Context, Exit, Outcome,
     client::{Request, path_segment},
@@ -8,7 +10,6 @@ use hoist_cli_base::{
 use hoist_cli_engine::unresponsive::Stop;
 use hoist_compose::model::{DependencyCondition, Project};
 use hoist_proto::spec::StopOptions;
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::{
@@ -31,7 +32,7 @@ pub struct Attached {
     /// When `up` began, by the daemon's clock. Output from before is not shown.
     pub began: String,
     /// Containers that `up` has started; some may have ended already.
-    pub started: SortedSet<String>,
+    pub started: BTreeSet<String>,
     pub abort_on_exit: bool,
     pub abort_on_failure: bool,
     pub exit_code_from: Option<String>,
@@ -106,7 +107,7 @@ pub async fn run(
         let is_old = !container.is_running() && !how.started.contains(&container.id);
         live.add(container, is_old);
     }
-    let mut codes: SortedMap<String, i64> = SortedMap::new();
+    let mut codes: BTreeMap<String, i64> = BTreeMap::new();
     let code = loop {
         tokio::select! {
             end = live.next() => {
@@ -181,7 +182,7 @@ async fn stop(
 
 fn stop_request<'a>(context: &'a Context, project: &Project, timeout: Option<u64>) -> Result<Request<'a>, Failure> {
     let options = StopOptions {
-        services: project.services.keys().cloned().collect_vec(),
+        services: project.services.keys().cloned().collect(),
         timeout: timeout.map(std::time::Duration::from_secs),
     };
     let path = format!("/hoist/v1/projects/{}/stop", path_segment(&project.name));
@@ -193,7 +194,7 @@ async fn exit_code(
     context: &Context,
     project: &Project,
     service: &str,
-    seen: &SortedMap<String, i64>,
+    seen: &BTreeMap<String, i64>,
 ) -> Result<i64, Failure> {
     if let Some(code) = seen.get(service) {
         return Ok(*code);

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use hoist_cli_base::Context;
 use hoist_compose::model::{MountKind, Project};
-use hoist_toolbox::{Collect, Order};
 
 /// The sources that did not exist before the containers were created.
 pub struct Missing(Vec<PathBuf>);
@@ -14,9 +13,9 @@ impl Missing {
     pub fn of(project: &Project) -> Self {
         let mounts = project.services.values().flat_map(|service| &service.volumes);
         let binds = mounts.filter(|mount| mount.kind == MountKind::Bind && mount.create_host_path());
-        let mut paths: Vec<PathBuf> = binds.filter_map(|mount| mount.source.as_ref().map(PathBuf::from)).collect_vec();
+        let mut paths: Vec<PathBuf> = binds.filter_map(|mount| mount.source.as_ref().map(PathBuf::from)).collect();
         paths.retain(|path| !path.exists());
-        paths.order();
+        paths.sort();
         paths.dedup();
         Self(paths)
     }

@@ -1,5 +1,7 @@
 //! `hoist compose build`, and the builds at the start of `up`.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use hoist_args::build::Progress;
 use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, failure::Failure, progress::Mode};
@@ -10,7 +12,6 @@ use hoist_proto::{
     spec::{Resources, Ulimit},
     unit,
 };
-use hoist_toolbox::{Collect, SortedMap};
 use indexmap::IndexSet;
 
 use super::{
@@ -48,7 +49,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &BuildArgs) -> Ou
         .values()
         .filter(|service| service.build.is_some())
         .map(|service| service.name.clone())
-        .collect_vec();
+        .collect();
     if wanted.is_empty() {
         context.printer.say("no service to build");
         return Ok(Exit::OK);
@@ -100,7 +101,7 @@ pub async fn before(
     }
     build(context, args, project, &wanted, &Choice::default(), make.quiet_build).await?;
     let images = wanted.iter().filter_map(|name| project.services.get(name)).map(|service| project.image_of(service));
-    Ok(if args.dry_run { images.collect_vec() } else { Vec::new() })
+    Ok(if args.dry_run { images.collect() } else { Vec::new() })
 }
 
 async fn is_here(context: &Context, image: &str) -> Result<bool, Failure> {
@@ -121,7 +122,7 @@ async fn build(
     quiet: bool,
 ) -> Result<bool, Failure> {
     let mut parts = Vec::new();
-    let mut jobs = SortedMap::new();
+    let mut jobs = BTreeMap::new();
     for name in order(project, wanted)? {
         let Some(service) = project.services.get(&name).or_else(|| project.disabled_services.get(&name)) else {
             continue;
@@ -130,7 +131,7 @@ async fn build(
         // Report invalid settings of any service before the first build starts.
         jobs.insert(name.clone(), job(project, service, build, choice)?);
         let needs = build.additional_contexts.values().filter_map(|place| place.strip_prefix("service:"));
-        parts.push(Part { needs: needs.map(str::to_owned).collect_vec(), name });
+        parts.push(Part { needs: needs.map(str::to_owned).collect(), name });
     }
     if args.dry_run {
         for service in parts.iter().filter_map(|part| project.services.get(&part.name)) {
@@ -163,7 +164,7 @@ fn order(project: &Project, wanted: &[String]) -> Result<Vec<String>, Failure> {
             if let Some(name) = next.take().filter(|name| !done.contains(name)) {
                 if let Some(start) = path.iter().position(|(known, _)| *known == name) {
                     let names = path[start..].iter().map(|(known, _)| known.as_str()).chain([name.as_str()]);
-                    let circle = names.collect_vec().join(" -> ");
+                    let circle = names.collect::<Vec<_>>().join(" -> ");
                     return Err(Failure::new(format!("builds depend on each other in a cycle: {circle}")));
                 }
                 let service = project.services.get(&name).or_else(|| project.disabled_services.get(&name));
@@ -174,7 +175,7 @@ fn order(project: &Project, wanted: &[String]) -> Result<Vec<String>, Failure> {
                     )));
                 };
                 let others = build.additional_contexts.values().filter_map(|place| place.strip_prefix("service:"));
-                path.push((name, others.rev().map(str::to_owned).collect_vec()));
+                path.push((name, others.rev().map(str::to_owned).collect()));
             }
             match path.last_mut() {
                 Some((_, others)) if !others.is_empty() => next = others.pop(),
@@ -183,7 +184,7 @@ fn order(project: &Project, wanted: &[String]) -> Result<Vec<String>, Failure> {
             }
         }
     }
-    Ok(done.into_iter().collect_vec())
+    Ok(done.into_iter().collect())
 }
 
 /// Returns the build that a service's `build` section describes.
@@ -202,7 +203,7 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         _ => file.clone(),
     });
     let lookup = |name: &str| project.environment.get(name).cloned();
-    let mut args: SortedMap<String, String> = build
+    let mut args: BTreeMap<String, String> = build
         .args
         .iter()
         .filter_map(|(name, value)| Some((name.clone(), value.clone().or_else(|| lookup(name))?)))
@@ -224,13 +225,13 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         };
         contexts.push((name.clone(), place));
     }
-    let mut ssh = SortedMap::new();
+    let mut ssh = BTreeMap::new();
     let written = build.ssh.iter().map(|(id, path)| if path.is_empty() { id.clone() } else { format!("{id}={path}") });
     for entry in written.chain(choice.ssh.iter().cloned()) {
         let (id, path) = agent(&entry)?;
         ssh.insert(id, path);
     }
-    let mut labels: SortedMap<String, String> =
+    let mut labels: BTreeMap<String, String> =
         build.labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
     labels.insert(label::PROJECT.to_owned(), project.name.clone());
     labels.insert(label::SERVICE.to_owned(), service.name.clone());
@@ -248,17 +249,13 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         no_cache: build.no_cache || choice.no_cache,
         pull: build.pull || choice.pull,
         network: build.network.clone().unwrap_or_default(),
-        extra_hosts: build
-            .extra_hosts
-            .pairs()
-            .map(|(name, address)| (name.to_owned(), address.to_owned()))
-            .collect_vec(),
+        extra_hosts: build.extra_hosts.pairs().map(|(name, address)| (name.to_owned(), address.to_owned())).collect(),
         shm_size: build.shm_size.and_then(|size| u64::try_from(size.0).ok()),
         ulimits: build
             .ulimits
             .iter()
             .map(|(name, limit)| Ulimit { name: name.clone(), soft: limit.soft, hard: limit.hard })
-            .collect_vec(),
+            .collect(),
         secrets: secrets(project, service, build)?,
         ssh,
         allow: build.entitlements.clone(),
@@ -269,8 +266,8 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         )?,
         resources: Resources { memory: choice.memory, ..Resources::default() },
         tags,
-        cache_from: build.cache_from.iter().map(|entry| cache(entry)).try_collect_vec()?,
-        cache_to: build.cache_to.iter().map(|entry| cache(entry)).try_collect_vec()?,
+        cache_from: build.cache_from.iter().map(|entry| cache(entry)).collect::<Result<_, _>>()?,
+        cache_to: build.cache_to.iter().map(|entry| cache(entry)).collect::<Result<_, _>>()?,
         check: choice.check,
         ..BuildOrder::default()
     };
@@ -278,8 +275,8 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
     Ok(Job { source, file, inline: build.dockerfile_inline.clone(), contexts, destinations: vec![destination], order })
 }
 
-fn secrets(project: &Project, service: &Service, build: &Build) -> Result<SortedMap<String, String>, Failure> {
-    let mut found = SortedMap::new();
+fn secrets(project: &Project, service: &Service, build: &Build) -> Result<BTreeMap<String, String>, Failure> {
+    let mut found = BTreeMap::new();
     for mount in &build.secrets {
         let wrong =
             |what: &str| Failure::new(format!("service {}: build secret {:?} {what}", service.name, mount.source));

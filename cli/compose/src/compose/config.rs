@@ -1,11 +1,12 @@
 //! `hoist compose config`: validates the files and prints the resolved configuration or a part of it.
 
+use std::collections::BTreeSet;
+
 use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
 use hoist_compose::{
     Faults, LoadOptions, load_model,
     model::{Dependents, Project},
 };
-use hoist_toolbox::{Collect, Order, SortedSet};
 
 use super::{
     args::{ConfigArgs, ConfigFormat, ProjectArgs},
@@ -85,7 +86,7 @@ fn unfinished(context: &Context, options: &LoadOptions, config: &ConfigArgs) -> 
             services().filter_map(|(_, service)| Some(format!("{}\n", service.get("image")?.as_str()?))).collect()
         }
         ConfigArgs { profiles: true, .. } => {
-            let names: SortedSet<&str> = services()
+            let names: BTreeSet<&str> = services()
                 .filter_map(|(_, service)| service.get("profiles")?.as_array())
                 .flatten()
                 .filter_map(|name| name.as_str())
@@ -104,24 +105,24 @@ fn unfinished(context: &Context, options: &LoadOptions, config: &ConfigArgs) -> 
 async fn part(context: &Context, config: &ConfigArgs, project: &Project) -> Result<Option<String>, Failure> {
     let lines = |names: Vec<String>| Some(names.into_iter().map(|name| format!("{name}\n")).collect());
     Ok(if config.services {
-        lines(project.services.keys().cloned().collect_vec())
+        lines(project.services.keys().cloned().collect())
     } else if config.images {
-        let images: SortedSet<String> = project.services.values().map(|service| project.image_of(service)).collect();
-        lines(images.into_iter().collect_vec())
+        let images: BTreeSet<String> = project.services.values().map(|service| project.image_of(service)).collect();
+        lines(images.into_iter().collect())
     } else if config.networks {
-        lines(project.networks.keys().cloned().collect_vec())
+        lines(project.networks.keys().cloned().collect())
     } else if config.volumes {
-        lines(project.volumes.keys().cloned().collect_vec())
+        lines(project.volumes.keys().cloned().collect())
     } else if config.models {
-        lines(project.models.keys().cloned().collect_vec())
+        lines(project.models.keys().cloned().collect())
     } else if config.profiles {
         let services = project.services.values().chain(project.disabled_services.values());
-        let profiles: SortedSet<&String> = services.flat_map(|service| &service.profiles).collect();
-        lines(profiles.into_iter().cloned().collect_vec())
+        let profiles: BTreeSet<&String> = services.flat_map(|service| &service.profiles).collect();
+        lines(profiles.into_iter().cloned().collect())
     } else if config.environment {
         let mut variables: Vec<String> =
-            project.environment.iter().map(|(name, value)| format!("{name}={value}")).collect_vec();
-        variables.order();
+            project.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        variables.sort();
         lines(variables)
     } else if let Some(which) = &config.hash {
         Some(hashes(project, which)?)
@@ -136,8 +137,8 @@ async fn part(context: &Context, config: &ConfigArgs, project: &Project) -> Resu
 
 fn hashes(project: &Project, which: &str) -> Result<String, Failure> {
     let names: Vec<&str> = match which {
-        "*" => project.services.keys().map(String::as_str).collect_vec(),
-        names => names.split(',').map(str::trim).filter(|name| !name.is_empty()).collect_vec(),
+        "*" => project.services.keys().map(String::as_str).collect(),
+        names => names.split(',').map(str::trim).filter(|name| !name.is_empty()).collect(),
     };
     let mut out = String::new();
     for name in names {
@@ -212,6 +213,6 @@ fn variables(context: &Context, options: &LoadOptions, format: ConfigFormat) -> 
                 variable.alternate.clone().unwrap_or_default(),
             ]
         })
-        .collect_vec();
+        .collect();
     Ok(super::rows::columns(&titles, &rows))
 }

@@ -2,7 +2,6 @@
 
 use hoist_cli_base::{Context, client::path_segment, failure::Failure};
 use hoist_docker::dto::container::OfProject;
-use hoist_toolbox::{Collect, Order};
 
 /// An entry in the daemon's list of a project's containers.
 pub use hoist_docker::dto::container::Summary as Container;
@@ -35,7 +34,7 @@ pub async fn list(
         (services.is_empty() || services.iter().any(|service| service == container.service()))
             && (which == Which::WithOneOff || !container.is_one_off())
     });
-    found.order_by(|a, b| (a.service(), a.number(), a.name()).cmp(&(b.service(), b.number(), b.name())));
+    found.sort_by(|a, b| (a.service(), a.number(), a.name()).cmp(&(b.service(), b.number(), b.name())));
     Ok(found)
 }
 
@@ -59,7 +58,7 @@ pub async fn one(
     let state = if which == Which::Running { "is not running" } else { "has no container" };
     Err(match index.filter(|_| !found.is_empty()) {
         Some(index) => {
-            let numbers: Vec<String> = found.iter().map(|container| container.number().to_string()).collect_vec();
+            let numbers: Vec<String> = found.iter().map(|container| container.number().to_string()).collect();
             Failure::new(format!("service {service:?} {state} #{index}")).hint(format!("it has {}", numbers.join(", ")))
         }
         None => Failure::new(format!("service {service:?} {state}"))

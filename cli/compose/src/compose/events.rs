@@ -1,9 +1,10 @@
 //! `hoist compose events`: streams the events of the project's containers.
 
+use std::collections::BTreeMap;
+
 use hoist_cli_base::{Context, Exit, Outcome, format::time};
 use hoist_cli_engine::project_events::subscribe;
 use hoist_docker::dto::system::Event;
-use hoist_toolbox::{Collect, SortedMap};
 use serde::Serialize;
 
 use super::{
@@ -19,7 +20,7 @@ struct Line<'a> {
     action: &'a str,
     id: &'a str,
     service: &'a str,
-    attributes: SortedMap<&'a str, &'a str>,
+    attributes: BTreeMap<&'a str, &'a str>,
 }
 
 #[hoist_toolbox::boxed(local)]
@@ -50,7 +51,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &EventsArgs) -> O
             };
             context.printer.line(serde_json::to_string(&line)?)?;
         } else {
-            let attributes: Vec<String> = attributes.map(|(key, value)| format!("{key}={value}")).collect_vec();
+            let attributes: Vec<String> = attributes.map(|(key, value)| format!("{key}={value}")).collect();
             context.printer.line(format!(
                 "{} {} {} {} ({})",
                 event.moment().strftime("%Y-%m-%d %H:%M:%S%.6f"),

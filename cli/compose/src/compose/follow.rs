@@ -1,6 +1,6 @@
 //! Shows the progress of a change to a project, which the daemon reports, until it ends.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use hoist_cli_base::{
     Context,
@@ -9,7 +9,6 @@ use hoist_cli_base::{
     progress::{Board, Step},
 };
 use hoist_proto::spec::{PlanAction, PlanStep, ProjectEvent, ResourceKind, ServiceReady, TaskState};
-use hoist_toolbox::SortedSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{args::ProjectArgs, output};
@@ -25,7 +24,7 @@ const LAST_WORDS: usize = 5;
 pub struct Ended {
     pub ready: Vec<ServiceReady>,
     /// Containers that were started, including those that have exited since.
-    pub started: SortedSet<String>,
+    pub started: BTreeSet<String>,
 }
 
 /// Sends a request that is answered with a stream of [`ProjectEvent`]s, and shows the events.
@@ -42,7 +41,7 @@ pub async fn follow(
     let mut board = Board::new(context.printer, args.progress.unwrap_or_default(), title);
     let mut pulls = Pulls::default();
     let mut suspect = None;
-    let mut kept = Kept { all: title == "start", names: SortedSet::new() };
+    let mut kept = Kept { all: title == "start", names: BTreeSet::new() };
     let ended = watch(&mut lines, &mut board, (&mut pulls, &mut kept), &mut suspect, args.verbose).await;
     board.finish();
     if let (Err(_), Some(suspect)) = (&ended, suspect) {
@@ -64,7 +63,7 @@ struct Suspect {
 #[derive(Debug)]
 struct Kept {
     all: bool,
-    names: SortedSet<String>,
+    names: BTreeSet<String>,
 }
 
 impl Kept {

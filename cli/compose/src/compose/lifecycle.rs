@@ -15,7 +15,6 @@ use hoist_cli_engine::unresponsive::Stop;
 use hoist_compose::model::Project;
 use hoist_proto::label::PRE_START_OF;
 use hoist_proto::spec::{DownOptions, ImageRemoval, RmOptions, StartOptions, StopOptions};
-use hoist_toolbox::Collect;
 use serde::Serialize;
 
 use super::{
@@ -117,7 +116,7 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> Outcome {
         context.printer.say("No stopped containers");
         return Ok(Exit::OK);
     }
-    let names: Vec<&str> = found.iter().map(Container::name).collect_vec();
+    let names: Vec<&str> = found.iter().map(Container::name).collect();
     if args.dry_run {
         return say_dry(context, &known, &rm.services, "remove").await;
     }
@@ -207,7 +206,7 @@ pub async fn clear_orphans(
         return Ok(());
     }
     if orphans == Orphans::Keep {
-        let names: Vec<&str> = found.iter().map(Container::name).collect_vec();
+        let names: Vec<&str> = found.iter().map(Container::name).collect();
         context.printer.warn(format!(
             "found orphan containers ({}) for this project: if you removed or renamed a service in the compose file, \
              run this command with --remove-orphans to clean up",
@@ -215,7 +214,7 @@ pub async fn clear_orphans(
         ));
         return Ok(());
     }
-    let mut services: Vec<String> = found.iter().map(|container| container.service().to_owned()).collect_vec();
+    let mut services: Vec<String> = found.iter().map(|container| container.service().to_owned()).collect();
     services.dedup();
     let options = DownOptions { services, remove_orphans: true, known: Some(known), ..DownOptions::default() };
     change(context, args, &project.name, "down", &options).await.map(drop)
@@ -319,7 +318,7 @@ pub async fn change(
 }
 
 fn all_services(project: &Project) -> Vec<String> {
-    project.services.keys().chain(project.disabled_services.keys()).cloned().collect_vec()
+    project.services.keys().chain(project.disabled_services.keys()).cloned().collect()
 }
 
 /// Prints what a command would do to each container.

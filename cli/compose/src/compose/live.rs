@@ -1,12 +1,14 @@
 //! Follows the output and the exits of a project's containers. Each line and each exit is reported once, however often
 //! the containers are restarted meanwhile.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use hoist_cli_base::{Context, client::JsonLines, failure::Failure};
 use hoist_cli_engine::project_events;
 use hoist_docker::dto::system::Event;
-use hoist_toolbox::SortedMap;
 use jiff::Timestamp;
 use tokio::sync::mpsc;
 
@@ -67,7 +69,7 @@ pub struct Live<'a> {
     events: JsonLines,
     to: mpsc::Sender<Said>,
     from: mpsc::Receiver<Said>,
-    sources: SortedMap<String, Source>,
+    sources: BTreeMap<String, Source>,
     ends: VecDeque<End>,
     /// Whether the last container that ended was stopped manually, and may be started again.
     may_return: bool,
@@ -87,7 +89,7 @@ impl<'a> Live<'a> {
         let mut present = containers::list(context, project, &[], Which::All).await?;
         present.retain(|container| (choice.followed)(container));
         let (to, from) = mpsc::channel(256);
-        let (sources, ends) = (SortedMap::new(), VecDeque::new());
+        let (sources, ends) = (BTreeMap::new(), VecDeque::new());
         let live =
             Self { context, project, choice, view, span, began, events, to, from, sources, ends, may_return: false };
         Ok((live, present))

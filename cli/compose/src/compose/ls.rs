@@ -2,7 +2,6 @@
 
 use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
 use hoist_proto::spec::ProjectSummary;
-use hoist_toolbox::{Collect, Order};
 use serde_json::{Value, json};
 
 use super::{
@@ -14,7 +13,7 @@ use super::{
 #[hoist_toolbox::boxed(local)]
 pub async fn ls(context: &Context, flags: &LsArgs) -> Outcome {
     let mut projects: Vec<ProjectSummary> = context.client.get("/hoist/v1/projects").read().await?;
-    projects.order_by(|a, b| a.name.cmp(&b.name));
+    projects.sort_by(|a, b| a.name.cmp(&b.name));
     let running = |project: &ProjectSummary| project.states.keys().any(|state| state != "exited" && state != "created");
     projects.retain(|project| flags.all || running(project));
     for filter in &flags.filters {
@@ -37,7 +36,7 @@ pub async fn ls(context: &Context, flags: &LsArgs) -> Outcome {
         .map(|project| {
             json!({ "Name": project.name, "Status": project.status(), "ConfigFiles": project.config_files.join(",") })
         })
-        .collect_vec();
+        .collect();
     if flags.format == "json" {
         context.printer.line(Value::Array(list).to_string())?;
         return Ok(Exit::OK);

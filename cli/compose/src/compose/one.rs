@@ -3,7 +3,6 @@
 use hoist_args::{ListFormat, container as engine};
 use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
 use hoist_cli_engine::container;
-use hoist_toolbox::Collect;
 
 use super::{
     args::{AttachArgs, CommitArgs, CpArgs, ExecArgs, ExportArgs, ProjectArgs, StatsArgs},
@@ -20,7 +19,7 @@ pub async fn exec(context: &Context, args: &ProjectArgs, exec: &ExecArgs) -> Out
     if args.dry_run {
         return say(context, &format!("exec in container {}: {}", found.name(), exec.command.join(" ")));
     }
-    let words = std::iter::once(found.id).chain(exec.command.iter().cloned()).collect_vec();
+    let words = std::iter::once(found.id).chain(exec.command.iter().cloned()).collect();
     container::exec::run(
         context,
         engine::ExecArgs {
@@ -166,7 +165,7 @@ fn service_path(text: &str) -> Option<(&str, &str)> {
 #[hoist_toolbox::boxed(local)]
 pub async fn stats(context: &Context, args: &ProjectArgs, stats: &StatsArgs) -> Outcome {
     let known = project::known(context, args)?;
-    let services: Vec<String> = stats.service.iter().cloned().collect_vec();
+    let services: Vec<String> = stats.service.iter().cloned().collect();
     known.check_services(context, &services).await?;
     let which = if stats.all { Which::All } else { Which::Running };
     let found = containers::list(context, &known.name, &services, which).await?;
@@ -181,7 +180,7 @@ pub async fn stats(context: &Context, args: &ProjectArgs, stats: &StatsArgs) -> 
             format: ListFormat { format },
             no_stream: stats.no_stream,
             no_trunc: stats.no_trunc,
-            containers: found.into_iter().map(|container| container.id).collect_vec(),
+            containers: found.into_iter().map(|container| container.id).collect(),
         },
     )
     .await

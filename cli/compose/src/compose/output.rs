@@ -49,7 +49,7 @@ pub fn read(
     to: mpsc::Sender<Said>,
 ) -> JoinHandle<()> {
     let (client, id, name) = (client.clone(), container.id.clone(), container.log_name(project));
-    hoist_toolbox::task::spawn(async move {
+    tokio::spawn(async move {
         let failure = pump(&client, &id, &name, span, &to).await.err();
         // If the receiver no longer exists, nobody needs the result.
         let _ = to.send(Said::End { id, failure }).await;

@@ -1,13 +1,14 @@
 //! Determines a command's project: with its files loaded, or only its name.
 
 use std::{
+    collections::BTreeMap,
     env,
     path::{Path, PathBuf},
 };
 
 use hoist_cli_base::{Context, failure::Failure, spec::Surroundings};
 use hoist_compose::{ConfigFile, Faults, LoadOptions, load, model::Project};
-use hoist_toolbox::{Collect, SortedMap, suggest};
+use hoist_toolbox::suggest;
 
 use super::{args::ProjectArgs, as_me, containers, remote, up};
 
@@ -28,7 +29,7 @@ fn load_as(context: &Context, args: &ProjectArgs, options: LoadOptions) -> Resul
     let mut project = load_with(context, &options)?;
     project.compatibility = args.compatibility;
     if args.verbose {
-        let files: Vec<String> = project.compose_files.iter().map(|path| path.display().to_string()).collect_vec();
+        let files: Vec<String> = project.compose_files.iter().map(|path| path.display().to_string()).collect();
         context.printer.say(format!(
             "Project {} of {}; daemon {}",
             project.name,
@@ -64,11 +65,11 @@ pub fn load_with(context: &Context, options: &LoadOptions) -> Result<Project, Fa
 
 /// Returns the options from the flags and the process's environment.
 pub fn options(context: &Context, args: &ProjectArgs) -> Result<LoadOptions, Failure> {
-    let files = args.files.iter().map(|path| config_file(context, args, path)).try_collect_vec()?;
+    let files = args.files.iter().map(|path| config_file(context, args, path)).collect::<Result<_, _>>()?;
     // Variables that are not text cannot be named in a file, so interpolation does not need them.
     let env = env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
-        .collect::<SortedMap<_, _>>();
+        .collect::<BTreeMap<_, _>>();
     Ok(LoadOptions {
         files,
         project_directory: args.project_directory.clone(),
@@ -168,7 +169,7 @@ fn directory(args: &ProjectArgs) -> PathBuf {
 /// Returns the error for an unknown service, with the closest existing name as a hint.
 pub fn no_such_service(name: &str, project: Option<&Project>) -> Failure {
     let failure = Failure::new(format!("no such service: {name}"));
-    let names: Vec<&str> = project.iter().flat_map(|project| project.services.keys().map(String::as_str)).collect_vec();
+    let names: Vec<&str> = project.iter().flat_map(|project| project.services.keys().map(String::as_str)).collect();
     match suggest::did_you_mean(&suggest::nearest(name, names.iter().copied())) {
         Some(hint) => failure.hint(hint),
         None if names.is_empty() => failure,

@@ -3,11 +3,12 @@
 //! `PROGRAM compose --project-name=NAME up --OPTION=VALUE SERVICE` creates what the service stands for. It reports its
 //! progress and the variables for dependent services in lines of JSON. `down` and `stop` have the same form.
 
-use std::{path::PathBuf, process::Stdio};
+use std::{collections::BTreeSet, path::PathBuf, process::Stdio};
 
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_compose::model::{Dependents, Project, Provider, Service};
-use hoist_toolbox::{Collect, DeserializeFields, SortedSet, json};
+use hoist_toolbox::json;
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
@@ -43,7 +44,7 @@ impl Verb {
 }
 
 /// A line that the program prints.
-#[derive(Debug, DeserializeFields)]
+#[derive(Debug, Deserialize)]
 struct Line {
     #[serde(rename = "type")]
     kind: String,
@@ -52,13 +53,13 @@ struct Line {
 }
 
 /// The parameters that the program has for a verb, as `compose metadata` describes them.
-#[derive(Debug, Clone, Default, DeserializeFields)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 struct Parameters {
     parameters: Vec<Parameter>,
 }
 
-#[derive(Debug, Clone, Default, DeserializeFields)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 struct Parameter {
     name: String,
@@ -152,7 +153,7 @@ fn order(project: &Project) -> Result<Vec<String>, Failure> {
 
 /// Removes the services that have a provider.
 fn without(mut project: Project) -> Project {
-    let gone: SortedSet<String> =
+    let gone: BTreeSet<String> =
         project.services.values().filter(|service| service.provider.is_some()).map(|one| one.name.clone()).collect();
     project.services.retain(|name, _| !gone.contains(name));
     for service in project.services.values_mut().chain(project.disabled_services.values_mut()) {
@@ -237,7 +238,7 @@ fn find(context: &Context, kind: &str) -> Option<PathBuf> {
     let own = context.config_dir.join("cli-plugins");
     let plugins = std::iter::once(own).chain(PLUGINS.map(PathBuf::from)).map(|dir| dir.join(format!("docker-{kind}")));
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let programs = std::env::split_paths(&path).map(|dir| dir.join(kind)).collect_vec();
+    let programs = std::env::split_paths(&path).map(|dir| dir.join(kind)).collect::<Vec<_>>();
     plugins.chain(programs).find(|file| {
         use std::os::unix::fs::PermissionsExt;
         fs_err::metadata(file).is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
@@ -263,7 +264,7 @@ fn options(provider: &Provider, known: Option<&Parameters>) -> Result<Vec<String
         if known.is_some_and(|known| known.parameters.iter().all(|one| one.name != *name)) {
             continue;
         }
-        let values = if let Value::Array(values) = value { values.iter().collect_vec() } else { vec![value] };
+        let values = if let Value::Array(values) = value { values.iter().collect() } else { vec![value] };
         for value in values {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             flags.push(format!("--{name}={text}"));

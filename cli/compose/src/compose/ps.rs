@@ -1,5 +1,7 @@
 //! `hoist compose ps`, `images`, `port`, `top`, `volumes`, `wait`: the state of a project.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, failure::Failure};
 use hoist_docker::dto::{
     container::{PortSummary, Top, Waited},
@@ -7,8 +9,7 @@ use hoist_docker::dto::{
     volume::VolumeList,
 };
 use hoist_proto::label::PROJECT;
-use hoist_toolbox::{Collect, json};
-use hoist_toolbox::{Order, SortedMap, SortedSet};
+use hoist_toolbox::json;
 use serde_json::{Value, json};
 
 use super::{
@@ -22,7 +23,7 @@ use super::{
 pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> Outcome {
     let known = project::known(context, args)?;
     known.check_services(context, &ps.services).await?;
-    let mut statuses: Vec<String> = ps.status.iter().map(|status| status_name(*status).to_owned()).collect_vec();
+    let mut statuses: Vec<String> = ps.status.iter().map(|status| status_name(*status).to_owned()).collect();
     for filter in &ps.filters {
         match filter.split_once('=') {
             Some(("status", value)) => statuses.push(value.to_owned()),
@@ -47,7 +48,7 @@ pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> Outcome {
         found.retain(|container| project.services.contains_key(container.service()));
     }
     if ps.services_only {
-        let names: SortedSet<&str> = found.iter().map(Container::service).collect();
+        let names: BTreeSet<&str> = found.iter().map(Container::service).collect();
         for name in names {
             context.printer.line(name)?;
         }
@@ -59,7 +60,7 @@ pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> Outcome {
         }
         return Ok(Exit::OK);
     }
-    let rows: Vec<Value> = found.iter().map(|container| row(container, ps.no_trunc)).collect_vec();
+    let rows: Vec<Value> = found.iter().map(|container| row(container, ps.no_trunc)).collect();
     let mut columns = vec![("NAME", "Name"), ("IMAGE", "Image"), ("COMMAND", "Command"), ("SERVICE", "Service")];
     if found.iter().any(|container| container.node.is_some()) {
         columns.push(("NODE", "Node"));
@@ -94,7 +95,7 @@ fn row(container: &Container, whole: bool) -> Value {
                 "Protocol": port.protocol,
             })
         })
-        .collect_vec();
+        .collect();
     let health = ["(healthy)", "(unhealthy)", "(health: starting)"]
         .iter()
         .find(|word| container.status.contains(**word))
@@ -116,7 +117,7 @@ fn row(container: &Container, whole: bool) -> Value {
         "ExitCode": container.exit_code.unwrap_or(0),
         "Publishers": publishers,
         "Ports": ports(&container.ports),
-        "Labels": container.labels.iter().map(|(key, value)| format!("{key}={value}")).collect_vec().join(","),
+        "Labels": container.labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","),
     })
 }
 
@@ -140,8 +141,8 @@ fn ports(ports: &[PortSummary]) -> String {
             Some(outside) => format!("{outside}->{}/{}", port.private, port.protocol),
             None => format!("{}/{}", port.private, port.protocol),
         })
-        .collect_vec();
-    texts.order();
+        .collect();
+    texts.sort();
     texts.dedup();
     texts.join(", ")
 }
@@ -202,7 +203,7 @@ pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -
     let known = project::known(context, args)?;
     known.check_services(context, &flags.services).await?;
     let found = containers::list(context, &known.name, &flags.services, Which::All).await?;
-    let mut images: SortedMap<String, Inspect> = SortedMap::new();
+    let mut images: BTreeMap<String, Inspect> = BTreeMap::new();
     for container in &found {
         if !images.contains_key(&container.image_id) {
             let path = format!("/hoist/v1/containers/{}/image", path_segment(&container.id));
@@ -234,7 +235,7 @@ pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -
                 "Created": image.created,
             }))
         })
-        .collect_vec();
+        .collect();
     rows::print(
         context,
         &flags.format,
@@ -259,7 +260,7 @@ pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs)
     let found: VolumeList = context.client.get("/volumes").query("filters", filters).answer().await?;
     let mut volumes = found.volumes;
     if !flags.services.is_empty() {
-        let used: SortedSet<String> = containers::list(context, &known.name, &flags.services, Which::All)
+        let used: BTreeSet<String> = containers::list(context, &known.name, &flags.services, Which::All)
             .await?
             .into_iter()
             .flat_map(|container| container.mounts)
@@ -273,7 +274,7 @@ pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs)
         }
         return Ok(Exit::OK);
     }
-    let volumes = volumes.iter().map(json::to_value).try_collect_vec()?;
+    let volumes = volumes.iter().map(json::to_value).collect::<Result<Vec<Value>, _>>()?;
     rows::print(context, &flags.format, &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")], &volumes)
 }
 

@@ -7,7 +7,6 @@ use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
 use hoist_cli_engine::{manifest::name, prompt};
 use hoist_compose::{LoadOptions, load_model, model::Project};
 use hoist_image::{Descriptor, Digest, Error, Reference, media_type};
-use hoist_toolbox::Collect;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -74,7 +73,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &PublishArgs) -> 
     }
     files.extend(env_files);
     let images = match flags.app {
-        true => project.services.values().map(|service| name(&project.image_of(service))).try_collect_vec()?,
+        true => project.services.values().map(|service| name(&project.image_of(service))).collect::<Result<_, _>>()?,
         false => Vec::new(),
     };
     let registries = Registries::of(context, std::iter::once(&target).chain(&images), flags.insecure_registry)?;
@@ -89,7 +88,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &PublishArgs) -> 
 /// Returns an error if a service has no image name, because other users could not pull its image.
 fn check_images(project: &Project) -> Result<(), Failure> {
     let nameless = project.services.iter().filter(|(_, service)| service.image.is_none());
-    let nameless: Vec<&str> = nameless.map(|(name, _)| name.as_str()).collect_vec();
+    let nameless: Vec<&str> = nameless.map(|(name, _)| name.as_str()).collect();
     if nameless.is_empty() {
         return Ok(());
     }
@@ -217,7 +216,7 @@ async fn send_images(
         "schemaVersion": 2,
         "mediaType": media_type::OCI_INDEX,
         "artifactType": remote::PROJECT,
-        "manifests": parts.iter().map(|(part, _)| part).collect_vec(),
+        "manifests": parts.iter().map(|(part, _)| part).collect::<Vec<_>>(),
         "subject": project,
     });
     let bytes = index.to_string().into_bytes();

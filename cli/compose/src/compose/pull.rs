@@ -1,6 +1,9 @@
 //! `hoist compose pull` and `push`.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use hoist_cli_base::{
     Context, Exit, Outcome,
@@ -12,7 +15,6 @@ use hoist_cli_base::{
 use hoist_cli_engine::image::name;
 use hoist_compose::model::{Dependents, Project};
 use hoist_docker::dto::image::Progress;
-use hoist_toolbox::{SortedMap, SortedSet, task};
 use tokio::sync::Semaphore;
 
 use super::{
@@ -24,7 +26,7 @@ use super::{
 #[hoist_toolbox::boxed(local)]
 pub async fn pull(context: &Context, args: &ProjectArgs, pull: &PullArgs) -> Outcome {
     let project = chosen(context, args, &pull.services, pull.include_deps)?;
-    let mut images = SortedSet::new();
+    let mut images = BTreeSet::new();
     for service in project.services.values() {
         let buildable = service.build.is_some();
         let never = matches!(service.pull_policy.as_deref(), Some("never" | "build"));
@@ -34,7 +36,7 @@ pub async fn pull(context: &Context, args: &ProjectArgs, pull: &PullArgs) -> Out
         images.insert(project.image_of(service));
     }
     if pull.policy == Some(PullPolicyChoice::Missing) {
-        let mut missing = SortedSet::new();
+        let mut missing = BTreeSet::new();
         for image in images {
             match context.client.get(format!("/images/{}/json", path_segment(&image))).done().await {
                 Ok(()) => {}
@@ -59,7 +61,7 @@ pub async fn pull(context: &Context, args: &ProjectArgs, pull: &PullArgs) -> Out
 #[hoist_toolbox::boxed(local)]
 pub async fn push(context: &Context, args: &ProjectArgs, push: &PushArgs) -> Outcome {
     let project = chosen(context, args, &push.services, push.include_deps)?;
-    let images: SortedSet<String> = project
+    let images: BTreeSet<String> = project
         .services
         .values()
         .filter(|service| service.build.is_some())
@@ -94,7 +96,7 @@ async fn transfer(
     args: &ProjectArgs,
     way: Way,
     quiet: bool,
-    images: SortedSet<String>,
+    images: BTreeSet<String>,
     go_on: bool,
 ) -> Outcome {
     let mode = if quiet { Mode::Quiet } else { args.progress.unwrap_or_default() };
@@ -111,7 +113,7 @@ async fn transfer(
         let (context_client, to) = (context.client.clone(), to.clone());
         let credentials = credentials::header_for(context, &image)?;
         let room = room.clone();
-        task::spawn(async move {
+        tokio::spawn(async move {
             let _turn = room.acquire().await;
             let request = match way {
                 Way::Pull => {
@@ -167,7 +169,7 @@ async fn read(
     image: &str,
     to: &tokio::sync::mpsc::Sender<News>,
 ) -> Result<(), Failure> {
-    let mut layers: SortedMap<String, (u64, u64)> = SortedMap::new();
+    let mut layers: BTreeMap<String, (u64, u64)> = BTreeMap::new();
     let mut lines = request.lines().await?;
     while let Some(line) = lines.next::<Progress>().await? {
         if let Some(error) = line.error {

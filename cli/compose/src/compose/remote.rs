@@ -5,8 +5,9 @@ use std::path::{Component, Path, PathBuf};
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_cli_engine::manifest::{self, credentials, name};
 use hoist_image::{AnyManifest, Descriptor, Options, Reference, Remote};
+use hoist_toolbox::hex;
 use hoist_toolbox::json;
-use hoist_toolbox::{DeserializeFields, hex};
+use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
 use super::args::ProjectArgs;
@@ -25,7 +26,7 @@ pub const ENV_FILE: (&str, &str) = ("application/vnd.docker.compose.envfile", "c
 const EXTENDED: &str = "com.docker.compose.extends";
 
 /// The part of a manifest that distinguishes artifacts from images.
-#[derive(DeserializeFields)]
+#[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Kind {
     #[serde(default)]

@@ -4,13 +4,12 @@ use hoist_cli_base::{
     Context, Exit, Outcome,
     format::{List, Row},
 };
-use hoist_toolbox::Collect;
 use serde_json::Value;
 
 /// Prints rows as a table with these columns (heading, field), or in the given format.
 pub fn print(context: &Context, format: &str, columns: &[(&str, &str)], rows: &[Value]) -> Outcome {
-    let headings: Vec<(&str, &str)> = columns.iter().map(|(heading, field)| (*field, *heading)).collect_vec();
-    let cells: Vec<String> = columns.iter().map(|(_, field)| format!("{{{{.{field}}}}}")).collect_vec();
+    let headings: Vec<(&str, &str)> = columns.iter().map(|(heading, field)| (*field, *heading)).collect();
+    let cells: Vec<String> = columns.iter().map(|(_, field)| format!("{{{{.{field}}}}}")).collect();
     let list = List { headings: &headings, columns: &cells.join("\t"), quiet: "", may_cut: &["Command", "Ports"] };
     let rows = rows
         .iter()
@@ -18,14 +17,14 @@ pub fn print(context: &Context, format: &str, columns: &[(&str, &str)], rows: &[
             let fields = row.as_object().into_iter().flatten();
             fields.fold(Row::new(), |out, (name, value)| out.set(name, value.clone()))
         })
-        .collect_vec();
+        .collect();
     list.print(context.printer, Some(format), false, false, rows)?;
     Ok(Exit::OK)
 }
 
 /// Aligns columns, with three spaces between them and no trailing spaces.
 pub fn columns(titles: &[String], rows: &[Vec<String>]) -> String {
-    let mut widths: Vec<usize> = titles.iter().map(|title| title.chars().count()).collect_vec();
+    let mut widths: Vec<usize> = titles.iter().map(|title| title.chars().count()).collect();
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count());

@@ -22,7 +22,6 @@ use hoist_proto::{
     id::ContainerId,
     spec::{ContainerSpec, NetworkSpec, PullPolicy, UpOptions},
 };
-use hoist_toolbox::Collect;
 use serde_json::json;
 
 use super::{
@@ -50,7 +49,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Outc
         context.printer.line(format!("create container {} of service {}", container.name, flags.service))?;
         return Ok(Exit::OK);
     }
-    bring_up_dependencies(context, args, flags, &project, service.depends_on.keys().cloned().collect_vec()).await?;
+    bring_up_dependencies(context, args, flags, &project, service.depends_on.keys().cloned().collect()).await?;
     for network in &made.networks {
         ensure_network(context, network).await?;
     }
@@ -145,7 +144,7 @@ fn given(flags: &RunArgs) -> Result<ContainerSpec, Failure> {
     add("label", &flags.label);
     add("cap-add", &flags.cap_add);
     add("cap-drop", &flags.cap_drop);
-    let files: Vec<String> = flags.env_from_file.iter().map(|path| path.display().to_string()).collect_vec();
+    let files: Vec<String> = flags.env_from_file.iter().map(|path| path.display().to_string()).collect();
     add("env-file", &files);
     for (flag, value) in [("user", &flags.user), ("workdir", &flags.workdir), ("entrypoint", &flags.entrypoint)] {
         add(flag, value.as_slice());
@@ -197,7 +196,7 @@ async fn ensure_network(context: &Context, network: &NetworkSpec) -> Result<(), 
                 "AuxiliaryAddresses": pool.aux_addresses,
             })
         })
-        .collect_vec();
+        .collect();
     let body = json!({
         "Name": network.name,
         "Driver": if network.driver.is_empty() { "bridge" } else { &network.driver },

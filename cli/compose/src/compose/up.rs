@@ -1,13 +1,13 @@
 //! `hoist up`: starts a project, in the background or with its output until Ctrl-C.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, credentials, failure::Failure, progress::Mode};
 use hoist_cli_engine::project_events;
 use hoist_compose::model::{Dependents, Project};
 use hoist_manager::control::{own_paths, read_files};
 use hoist_proto::spec::{Plan, ServiceReady, UpOptions, UpRequest};
-use hoist_toolbox::{Collect, SortedMap, json};
+use hoist_toolbox::json;
 
 use super::{
     api_socket,
@@ -123,7 +123,7 @@ pub async fn create(context: &Context, args: &ProjectArgs, create: &CreateArgs) 
 /// `hoist compose scale`: an `up` of these services that changes only their number of containers.
 #[hoist_toolbox::boxed(local)]
 pub async fn scale(context: &Context, args: &ProjectArgs, scale: &ScaleArgs) -> Outcome {
-    let services: Vec<String> = scale.scale.iter().map(|(service, _)| service.clone()).collect_vec();
+    let services: Vec<String> = scale.scale.iter().map(|(service, _)| service.clone()).collect();
     let project = project::load_for(context, args, &services)?;
     let options = UpOptions {
         services,
@@ -196,9 +196,9 @@ pub async fn request(context: &Context, project: &Project, options: UpOptions) -
 }
 
 /// Returns the user's credentials for the registries of the project's images.
-fn credentials_of(context: &Context, project: &Project) -> Result<SortedMap<String, String>, Failure> {
-    let mut by_registry: SortedMap<String, Option<String>> = SortedMap::new();
-    let mut by_image = SortedMap::new();
+fn credentials_of(context: &Context, project: &Project) -> Result<BTreeMap<String, String>, Failure> {
+    let mut by_registry: BTreeMap<String, Option<String>> = BTreeMap::new();
+    let mut by_image = BTreeMap::new();
     for service in project.services.values() {
         let steps = service.pre_start.iter().filter_map(|step| step.image.clone());
         for image in steps.chain([project.image_of(service)]) {
@@ -228,8 +228,8 @@ async fn plan(context: &Context, args: &ProjectArgs, project: &Project, options:
 }
 
 fn make_options(args: &ProjectArgs, make: &MakeArgs, project: &Project) -> Result<UpOptions, Failure> {
-    let scale: SortedMap<String, u32> = make.scale.iter().cloned().collect();
-    check_names(project, &scale.keys().cloned().collect_vec())?;
+    let scale: BTreeMap<String, u32> = make.scale.iter().cloned().collect();
+    check_names(project, &scale.keys().cloned().collect::<Vec<_>>())?;
     Ok(UpOptions {
         force_recreate: make.force_recreate,
         no_recreate: make.no_recreate,
@@ -270,7 +270,7 @@ fn attached_services(project: &Project, up: &UpArgs) -> Vec<String> {
     let mut wanted: Vec<String> = if !up.attach.is_empty() {
         up.attach.clone()
     } else if up.services.is_empty() || up.attach_dependencies {
-        project.services.keys().cloned().collect_vec()
+        project.services.keys().cloned().collect()
     } else {
         up.services.clone()
     };

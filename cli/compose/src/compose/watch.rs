@@ -4,6 +4,7 @@
 //! and without raising limits, and it combines changes that happen at the same time.
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -17,7 +18,6 @@ use hoist_cli_base::{Context, Exit, Outcome, client::reader_body, failure::Failu
 use hoist_cli_engine::container;
 use hoist_compose::model::{Hook, Project, Service, Watch, WatchAction};
 use hoist_proto::spec::UpOptions;
-use hoist_toolbox::{Collect, SortedMap, task};
 
 use super::{
     args::{MakeArgs, ProjectArgs, WatchArgs},
@@ -30,7 +30,7 @@ use crate::build::{Source, ignore_text};
 const PACE: Duration = Duration::from_millis(500);
 
 /// The state of each file: kind and size, modification time, and mode.
-type Seen = SortedMap<String, (String, i64, u32)>;
+type Seen = BTreeMap<String, (String, i64, u32)>;
 
 /// A rule with the files that it last found.
 struct Rule<'p> {
@@ -183,7 +183,7 @@ fn look(root: &Path, filter: &Filter) -> Result<Seen, Failure> {
 fn changes(before: &Seen, now: &Seen) -> (Vec<String>, Vec<String>) {
     let changed = now.iter().filter(|(path, what)| before.get(*path) != Some(what)).map(|(path, _)| path.clone());
     let gone = before.keys().filter(|path| !now.contains_key(*path)).cloned();
-    (changed.collect_vec(), gone.collect_vec())
+    (changed.collect(), gone.collect())
 }
 
 async fn follow(
@@ -197,7 +197,7 @@ async fn follow(
     loop {
         for rule in rules.iter_mut() {
             let (root, filter) = (rule.root.clone(), rule.filter.clone());
-            let looked = task::spawn_blocking(move || look(&root, &filter)).await;
+            let looked = tokio::task::spawn_blocking(move || look(&root, &filter)).await;
             // The scan fails if a file is removed meanwhile; try again next time.
             let Ok(Ok(now)) = looked else { continue };
             let (changed, gone) = changes(&rule.seen, &now);
@@ -325,14 +325,14 @@ async fn exec(context: &Context, to: &Container, hook: &Hook, command: Vec<Strin
         ExecArgs {
             detach: false,
             detach_keys: None,
-            env: hook.environment.iter().map(variable).collect_vec(),
+            env: hook.environment.iter().map(variable).collect(),
             env_files: Vec::new(),
             interactive: false,
             privileged: hook.privileged,
             tty: false,
             user: hook.user.clone(),
             workdir: hook.working_dir.clone(),
-            words: std::iter::once(to.id.clone()).chain(command).collect_vec(),
+            words: std::iter::once(to.id.clone()).chain(command).collect(),
         },
     )
     .await?;

@@ -12,7 +12,6 @@ use std::{
 use bytes::{Buf, Bytes};
 use fs_err::os::unix::fs::OpenOptionsExt;
 use hoist_cli_base::failure::Failure;
-use hoist_toolbox::{Collect, Order};
 use rustix::fs::{CWD, FileType, Mode};
 use tokio::sync::mpsc;
 
@@ -81,10 +80,10 @@ pub struct Sent {
 }
 
 /// Packs files on another thread. Returns a reader for the archive, and a handle for the result.
-pub fn pack(packed: Packed) -> (tokio::io::DuplexStream, hoist_toolbox::task::Blocking<io::Result<Sent>>) {
+pub fn pack(packed: Packed) -> (tokio::io::DuplexStream, tokio::task::JoinHandle<io::Result<Sent>>) {
     let (reader, writer) = tokio::io::duplex(256 << 10);
     let bridge = tokio_util::io::SyncIoBridge::new(writer);
-    let handle = hoist_toolbox::task::spawn_blocking(move || {
+    let handle = tokio::task::spawn_blocking(move || {
         let mut builder = tar::Builder::new(Counted { inner: bridge, bytes: 0 });
         builder.follow_symlinks(false);
         let whole = if packed.follow { fs_err::canonicalize(&packed.source)? } else { packed.source.clone() };
@@ -144,8 +143,8 @@ fn append<W: Write>(builder: &mut tar::Builder<W>, from: &Path, to: &Path, ids: 
         }
         builder.append_data(&mut header, &name, io::empty())?;
         if kind.is_dir() {
-            let mut entries = fs_err::read_dir(&path)?.try_collect_vec()?;
-            entries.order_by_key(|entry| std::cmp::Reverse(entry.file_name()));
+            let mut entries = fs_err::read_dir(&path)?.collect::<io::Result<Vec<_>>>()?;
+            entries.sort_by_key(|entry| std::cmp::Reverse(entry.file_name()));
             left.extend(entries.into_iter().map(|entry| (entry.path(), name.join(entry.file_name()))));
         }
     }

@@ -12,7 +12,6 @@ use hoist_cli_base::{
 };
 use hoist_docker::dto::container::PathStat;
 use hoist_toolbox::json;
-use hoist_toolbox::task;
 use http_body_util::BodyExt;
 use tokio::sync::mpsc;
 
@@ -100,7 +99,7 @@ async fn out_of(cx: &Context, args: &CpArgs, name: &str, from: &str, to: End) ->
     let contents = from.ends_with("/.") || from == ".";
     let (sender, receiver) = mpsc::channel::<Result<Bytes, std::io::Error>>(8);
     let owners = args.archive;
-    let unpacking = task::spawn_blocking({
+    let unpacking = tokio::task::spawn_blocking({
         let to = to.clone();
         move || archive::unpack(archive::ChannelReader::new(receiver), &to, contents, owners)
     });

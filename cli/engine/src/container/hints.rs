@@ -2,7 +2,7 @@
 
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_docker::dto::{container, image};
-use hoist_toolbox::{Collect, suggest};
+use hoist_toolbox::suggest;
 
 /// Adds similar names as a hint if a container does not exist.
 #[hoist_toolbox::boxed(local)]
@@ -14,8 +14,7 @@ pub async fn containers(cx: &Context, failure: Failure, name: &str) -> Failure {
     else {
         return failure;
     };
-    let names: Vec<&str> =
-        lines.iter().flat_map(|line| &line.names).map(|name| name.trim_start_matches('/')).collect_vec();
+    let names: Vec<&str> = lines.iter().flat_map(|line| &line.names).map(|name| name.trim_start_matches('/')).collect();
     match suggest::did_you_mean(&suggest::nearest(name, names)) {
         Some(hint) => failure.hint(hint),
         None => failure,
@@ -30,7 +29,7 @@ pub async fn images(cx: &Context, failure: Failure, name: &str) -> Failure {
         return failure;
     }
     let Ok(lines) = cx.client.get("/images/json").answer::<Vec<image::Summary>>().await else { return failure };
-    let tags: Vec<String> = lines.into_iter().flat_map(|line| line.repo_tags).collect_vec();
+    let tags: Vec<String> = lines.into_iter().flat_map(|line| line.repo_tags).collect();
     // If the name has no tag, compare it without tags.
     let known: Vec<&str> = tags
         .iter()
@@ -41,7 +40,7 @@ pub async fn images(cx: &Context, failure: Failure, name: &str) -> Failure {
                 tag.rsplit_once(':').map_or(tag.as_str(), |(name, _)| name)
             }
         })
-        .collect_vec();
+        .collect();
     match suggest::did_you_mean(&suggest::nearest(name, known)) {
         Some(hint) => failure.hint(hint),
         None => failure,

@@ -9,7 +9,6 @@ use hoist_cli_base::{
     spec::Surroundings,
 };
 use hoist_docker::dto::{config::Config, host_config::DeviceRequest, image::Progress};
-use hoist_toolbox::Collect;
 use http_body_util::BodyExt;
 use tokio_util::io::StreamReader;
 
@@ -50,13 +49,13 @@ pub async fn adapt(cx: &Context, config: &mut Config, pull: PullWhen) -> Result<
 /// Returns the variables that limit a request for any GPUs to those of the job. Their numbers only hold among all GPUs
 /// of the node, so the request becomes one for all.
 fn gpus(request: &mut DeviceRequest, around: &Surroundings) -> Result<Vec<(String, String)>, Failure> {
-    let mut variables = GPUS.iter().filter_map(|name| Some(((*name).to_owned(), around.var(name)?))).collect_vec();
+    let mut variables: Vec<_> = GPUS.iter().filter_map(|name| Some(((*name).to_owned(), around.var(name)?))).collect();
     if variables.is_empty() || request.device_ids.as_ref().is_some_and(|ids| !ids.is_empty()) {
         return Ok(Vec::new());
     }
     if let Ok(count) = usize::try_from(request.count) {
         for (name, value) in &mut variables {
-            let numbers: Vec<&str> = value.split(',').filter(|number| !number.is_empty()).collect_vec();
+            let numbers: Vec<&str> = value.split(',').filter(|number| !number.is_empty()).collect();
             let first = numbers.get(..count).ok_or_else(|| {
                 Failure::usage(format!("--gpus {count}: the job has only {} ({name}={value})", numbers.len()))
                     .hint("request more GPUs for the job, or use --gpus all")

@@ -9,7 +9,6 @@ use hoist_cli_base::{
 };
 use hoist_docker::dto::container::Summary;
 use hoist_proto::{label, unit};
-use hoist_toolbox::Collect;
 
 use crate::container::port_list::describe;
 
@@ -66,7 +65,7 @@ pub async fn run(cx: &Context, args: PsArgs) -> Outcome {
             ));
         }
     }
-    let rows = found.iter().map(|container| row(container, args.no_trunc)).collect_vec();
+    let rows = found.iter().map(|container| row(container, args.no_trunc)).collect();
     let sized = List { columns: &format!("{}\t{{{{.Size}}}}", LIST.columns), ..LIST };
     let list = if args.size { sized } else { LIST };
     list.print(cx.printer, format, args.quiet, args.no_trunc, rows)?;
@@ -80,7 +79,7 @@ fn wants_size(format: &str) -> bool {
 
 /// Returns a container's fields for templates.
 pub fn row(container: &Summary, whole: bool) -> Row {
-    let mut names: Vec<&str> = container.names.iter().map(|name| name.trim_start_matches('/')).collect_vec();
+    let mut names: Vec<&str> = container.names.iter().map(|name| name.trim_start_matches('/')).collect();
     if !whole && let Some(own) = names.iter().copied().find(|name| !name.contains('/')) {
         // The other names are the aliases that linked containers use for it.
         names = vec![own];
@@ -90,8 +89,8 @@ pub fn row(container: &Summary, whole: bool) -> Row {
         .iter()
         .map(|mount| if mount.name.is_empty() { &mount.source } else { &mount.name })
         .map(|name| if whole { name.clone() } else { ellipsis(name, 15) })
-        .collect_vec();
-    let networks: Vec<&str> = container.network_settings.networks.keys().map(String::as_str).collect_vec();
+        .collect();
+    let networks: Vec<&str> = container.network_settings.networks.keys().map(String::as_str).collect();
     let command = if whole { container.command.clone() } else { ellipsis(&container.command, 20) };
     let local = container.mounts.iter().filter(|mount| mount.driver == "local").count();
     Row::new()

@@ -1,9 +1,10 @@
 //! `hoist port`
 
+use std::collections::BTreeMap;
+
 use hoist_args::container::PortArgs;
 use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
 use hoist_docker::dto::container::Inspect;
-use hoist_toolbox::SortedMap;
 
 use crate::container::{hints, path};
 
@@ -14,7 +15,7 @@ pub async fn run(cx: &Context, args: PortArgs) -> Outcome {
         Ok(container) => container,
         Err(err) => return Err(hints::containers(cx, err.into(), &args.container).await),
     };
-    let mut sorted: SortedMap<(u16, &str), Vec<String>> = SortedMap::new();
+    let mut sorted: BTreeMap<(u16, &str), Vec<String>> = BTreeMap::new();
     for (port, bindings) in &container.network_settings.ports {
         let (number, protocol) = port.split_once('/').unwrap_or((port, "tcp"));
         let number = number.parse().unwrap_or(0);

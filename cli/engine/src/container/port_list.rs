@@ -1,13 +1,12 @@
 //! Formats ports for a single column: `0.0.0.0:80-81->80-81/tcp, 443/tcp`.
 
 use hoist_docker::dto::container::PortSummary;
-use hoist_toolbox::{Collect, Order};
 
 /// Lists ports in Docker's order. Consecutive ports become a range, unless they are published under another number;
 /// those are listed individually at the end.
 pub fn describe(ports: &[PortSummary]) -> String {
-    let mut sorted: Vec<&PortSummary> = ports.iter().collect_vec();
-    sorted.order_by_key(|port| (port.private, &port.ip, port.public, &port.protocol));
+    let mut sorted: Vec<&PortSummary> = ports.iter().collect();
+    sorted.sort_by_key(|port| (port.private, &port.ip, port.public, &port.protocol));
     // The current range of each address and protocol, in the order in which they began.
     let mut ranges: Vec<Range<'_>> = Vec::new();
     let (mut done, mut elsewhere) = (Vec::new(), Vec::new());

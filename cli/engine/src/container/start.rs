@@ -9,7 +9,6 @@ use hoist_cli_base::{
     stream::{DetachKeys, End, terminal},
 };
 use hoist_docker::dto::container::Waited;
-use hoist_toolbox::task;
 
 use crate::{
     checkpoint::directory,
@@ -59,7 +58,7 @@ async fn attached(cx: &Context, name: &str, args: &StartArgs, from: &Origin) -> 
     let session = attach::session(&target, stream.1.as_deref(), args.interactive, true, keys);
     terminal::check(session.tty, session.stdin)?;
     // Requested before the start, so that the exit of a short-lived container is not missed.
-    let mut waiting = task::spawn({
+    let mut waiting = tokio::spawn({
         let request = cx.client.clone();
         let path = path(&target.id, "wait");
         async move { request.post(path).query("condition", "next-exit").answer::<Waited>().await }

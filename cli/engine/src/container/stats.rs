@@ -10,7 +10,6 @@ use hoist_cli_base::{
     format::{List, Row},
 };
 use hoist_docker::dto::{container::Summary, stats::Stats};
-use hoist_toolbox::Collect;
 
 use crate::container::{
     hints,
@@ -89,7 +88,7 @@ async fn names(cx: &Context, args: &StatsArgs) -> Result<Vec<String>, Failure> {
         return Ok(args.containers.clone());
     }
     let found: Vec<Summary> = cx.client.get("/containers/json").flag("all", args.all).answer().await?;
-    Ok(found.into_iter().map(|container| container.id).collect_vec())
+    Ok(found.into_iter().map(|container| container.id).collect())
 }
 
 /// Returns a container's usage, based on two samples, which the CPU share requires.

@@ -3,7 +3,6 @@
 use hoist_args::container::TopArgs;
 use hoist_cli_base::{Context, Exit, Outcome, format::table};
 use hoist_docker::dto::container::Top;
-use hoist_toolbox::Collect;
 
 use crate::container::{hints, path};
 
@@ -13,7 +12,7 @@ const COLUMN: usize = 20;
 /// Lists the processes of a container.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: TopArgs) -> Outcome {
-    let words: Vec<String> = args.words.iter().map(|word| word.to_string_lossy().into_owned()).collect_vec();
+    let words: Vec<String> = args.words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let options = words[1..].join(" ");
     let request = cx.client.get(path(&words[0], "top"));
     let request = if options.is_empty() { request } else { request.query("ps_args", &options) };
@@ -21,8 +20,7 @@ pub async fn run(cx: &Context, args: TopArgs) -> Outcome {
         Ok(top) => top,
         Err(err) => return Err(hints::containers(cx, err.into(), &words[0]).await),
     };
-    let lines: Vec<String> =
-        std::iter::once(&top.titles).chain(&top.processes).map(|cells| cells.join("\t")).collect_vec();
+    let lines: Vec<String> = std::iter::once(&top.titles).chain(&top.processes).map(|cells| cells.join("\t")).collect();
     cx.printer.text(table::align_at_least(COLUMN, &lines, None, &[]))?;
     Ok(Exit::OK)
 }

@@ -3,7 +3,6 @@
 use hoist_cli_base::format::Row;
 use hoist_docker::dto::stats::{Blkio, Memory, Stats};
 use hoist_proto::{spec::DeviceFigures, unit};
-use hoist_toolbox::Collect;
 
 /// Returns the CPU usage in percent of one processor.
 fn cpu(stats: &Stats) -> f64 {
@@ -30,7 +29,7 @@ pub fn has_devices(stats: &Stats) -> bool {
 
 /// Returns the mean utilisation of the devices, and their memory in use.
 fn devices(devices: &[DeviceFigures]) -> (String, String) {
-    let known: Vec<u32> = devices.iter().filter_map(|one| one.utilisation).collect_vec();
+    let known: Vec<u32> = devices.iter().filter_map(|one| one.utilisation).collect();
     let mean = (!known.is_empty()).then(|| f64::from(known.iter().sum::<u32>()) / known.len() as f64);
     let sum = |of: fn(&DeviceFigures) -> Option<u64>| devices.iter().filter_map(of).sum::<u64>();
     let (used, all) = (sum(|one| one.memory_used), sum(|one| one.memory_total));

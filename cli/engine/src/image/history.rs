@@ -7,7 +7,6 @@ use hoist_cli_base::{
 };
 use hoist_docker::dto::image::History;
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 
 use super::{path, platform_json};
 use crate::container::{
@@ -53,7 +52,7 @@ pub async fn run(cx: &Context, args: HistoryArgs) -> Outcome {
                 .set("ID", short(&line.id, args.no_trunc))
                 .set("Size", if args.human { unit::format_bytes_short(line.size) } else { line.size.to_string() })
         })
-        .collect_vec();
+        .collect();
     let exact = LIST.columns.replace("CreatedSince", "CreatedAt");
     let list = if args.human { LIST } else { List { columns: &exact, ..LIST } };
     list.print(cx.printer, args.format.format.as_deref(), args.quiet, args.no_trunc, rows)?;

@@ -8,7 +8,6 @@ use hoist_cli_base::{
 };
 use hoist_docker::dto::image::Summary;
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 
 use super::{name, tree};
 use crate::container::ls::short;
@@ -57,7 +56,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
         .flat_map(|image| {
             rows(image, args.no_trunc, args.digests, args.all || dangling || args.quiet || !args.filters.is_empty())
         })
-        .collect_vec();
+        .collect();
     let digests =
         List { columns: "{{.Repository}}\t{{.Tag}}\t{{.Digest}}\t{{.ID}}\t{{.CreatedSince}}\t{{.Size}}", ..LIST };
     let list = if args.digests { digests } else { LIST };
@@ -68,14 +67,13 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
 /// Returns a row for each name of an image. An image with neither name nor digest has a row only if `nameless` is set.
 pub fn rows(image: &Summary, whole: bool, digests: bool, nameless: bool) -> Vec<Row> {
     const NONE: &str = "<none>";
-    let tags: Vec<&str> =
-        image.repo_tags.iter().map(String::as_str).filter(|tag| *tag != "<none>:<none>").collect_vec();
+    let tags: Vec<&str> = image.repo_tags.iter().map(String::as_str).filter(|tag| *tag != "<none>:<none>").collect();
     let known: Vec<(&str, &str)> = image
         .repo_digests
         .iter()
         .filter_map(|text| text.split_once('@'))
         .filter(|(repository, _)| *repository != NONE)
-        .collect_vec();
+        .collect();
     let row = |repository: &str, tag: &str, digest: &str| {
         let size = unit::format_bytes_short(image.size.unsigned_abs());
         let optional = |size: i64| u64::try_from(size).map_or_else(|_| "N/A".to_owned(), unit::format_bytes);
@@ -100,7 +98,7 @@ pub fn rows(image: &Summary, whole: bool, digests: bool, nameless: bool) -> Vec<
             let digest = known.iter().find(|(name, _)| *name == repository).map_or(NONE, |(_, digest)| digest);
             row(repository, tag, digest)
         })
-        .collect_vec();
+        .collect();
     if tags.is_empty() && (nameless || !known.is_empty()) {
         match known.first() {
             Some((repository, digest)) => all.push(row(repository, NONE, if digests { digest } else { NONE })),

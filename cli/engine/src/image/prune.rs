@@ -4,7 +4,6 @@ use hoist_args::image::PruneArgs;
 use hoist_cli_base::{Context, Exit, Outcome, client::filters, failure::Failure};
 use hoist_docker::dto::image::Pruned;
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 
 use super::rm;
 use crate::prompt::confirm;
@@ -31,7 +30,7 @@ pub async fn prune(cx: &Context, all: bool, filter: &[String]) -> Result<(String
     let mut filter = filter.to_vec();
     filter.push(format!("dangling={}", !all));
     let pruned: Pruned = cx.client.post("/images/prune").query_opt("filters", filters(&filter)?).answer().await?;
-    let deleted: Vec<String> = pruned.images_deleted.unwrap_or_default().iter().map(rm::line).collect_vec();
+    let deleted: Vec<String> = pruned.images_deleted.unwrap_or_default().iter().map(rm::line).collect();
     let text = if deleted.is_empty() {
         String::new()
     } else {

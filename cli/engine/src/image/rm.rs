@@ -3,7 +3,6 @@
 use hoist_args::image::RmArgs;
 use hoist_cli_base::{Context, Outcome, client::path_segment, each::each, failure::Failure};
 use hoist_docker::dto::image::Removed;
-use hoist_toolbox::Collect;
 
 use super::platform_json;
 use crate::container::hints;
@@ -30,7 +29,7 @@ pub async fn run(cx: &Context, args: RmArgs) -> Outcome {
             request = request.query("platforms", platform_json(platform)?);
         }
         match request.answer::<Vec<Removed>>().await.map_err(Failure::from) {
-            Ok(removed) => Ok(removed.iter().map(line).collect_vec().join("\n")),
+            Ok(removed) => Ok(removed.iter().map(line).collect::<Vec<_>>().join("\n")),
             Err(failure) if failure.is_not_found() && args.force => {
                 cx.printer.say(failure.message);
                 Ok(String::new())

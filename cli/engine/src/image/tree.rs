@@ -6,7 +6,6 @@ use hoist_cli_base::{
 };
 use hoist_docker::dto::image::{Manifest, Summary};
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 
 use crate::container::ls::short;
 
@@ -26,13 +25,13 @@ const LIST: List<'_> = List {
 /// Prints the images with their local platforms below; `U` marks those that containers use.
 pub fn print(cx: &Context, images: &[Summary]) -> Outcome {
     cx.printer.say("U = in use by a container");
-    LIST.print(cx.printer, None, false, false, images.iter().flat_map(branch).collect_vec())?;
+    LIST.print(cx.printer, None, false, false, images.iter().flat_map(branch).collect())?;
     Ok(Exit::OK)
 }
 
 fn branch(image: &Summary) -> Vec<Row> {
     let names = image.repo_tags.iter().filter(|tag| *tag != "<none>:<none>");
-    let mut names: Vec<String> = names.cloned().collect_vec();
+    let mut names: Vec<String> = names.cloned().collect();
     if names.is_empty() {
         names.push("<untagged>".into());
     }
@@ -51,7 +50,7 @@ fn branch(image: &Summary) -> Vec<Row> {
         manifests.iter().map(|manifest| manifest.size.content).sum(),
     );
     let used = manifests.iter().any(is_used);
-    let mut rows: Vec<Row> = names.into_iter().map(|name| row(name, &image.id, all, used)).collect_vec();
+    let mut rows: Vec<Row> = names.into_iter().map(|name| row(name, &image.id, all, used)).collect();
     for (at, manifest) in manifests.iter().enumerate() {
         let platform = manifest.image_data.as_ref().map(|data| data.platform.to_string()).unwrap_or_default();
         let branch = if at + 1 == manifests.len() { "└─" } else { "├─" };

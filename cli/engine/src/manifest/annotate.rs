@@ -3,7 +3,6 @@
 use hoist_args::manifest::AnnotateArgs;
 use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
 use hoist_image::Platform;
-use hoist_toolbox::Collect;
 
 use super::{Store, name};
 
@@ -71,7 +70,7 @@ pub fn run(cx: &Context, args: AnnotateArgs) -> Outcome {
             Some((_, all)) => failure.hint(format!("for {os}, use one of {}", all.join(", "))),
             None => failure.hint(format!(
                 "supported operating systems: {}",
-                KNOWN.iter().map(|(os, _)| *os).collect_vec().join(", ")
+                KNOWN.iter().map(|(os, _)| *os).collect::<Vec<_>>().join(", ")
             )),
         });
     }

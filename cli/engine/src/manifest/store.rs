@@ -1,22 +1,21 @@
 //! Stores manifest lists in `manifests/LIST/MANIFEST`, next to `config.json`. The format is that of Docker's command
 //! line, so that each program can use the other's lists.
 
-use std::{io::ErrorKind, path::PathBuf};
+use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hoist_cli_base::failure::Failure;
 use hoist_image::{AnyManifest, Descriptor, Index, Manifest, Reference, RemoteManifest, media_type};
+use hoist_toolbox::Replace;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, DeserializeFields, Replace};
-use hoist_toolbox::{Order, SortedMap};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The directory of all lists.
 pub struct Store(PathBuf);
 
 /// An image of a list.
-#[derive(Debug, Clone, Serialize, DeserializeFields)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Kept {
     #[serde(rename = "Ref")]
@@ -94,8 +93,8 @@ impl Store {
                 paths.push(entry.path());
             }
         }
-        paths.order();
-        paths.iter().map(|path| read(path)).try_collect_vec().map(Some)
+        paths.sort();
+        paths.iter().map(|path| read(path)).collect::<Result<_, _>>().map(Some)
     }
 
     /// Returns an image of a list.
@@ -139,8 +138,8 @@ pub fn index(images: &[Kept]) -> Index {
     Index {
         schema_version: 2,
         media_type: Some(kind.to_owned()),
-        manifests: images.iter().map(|image| image.descriptor.clone()).collect_vec(),
-        annotations: SortedMap::new(),
+        manifests: images.iter().map(|image| image.descriptor.clone()).collect(),
+        annotations: BTreeMap::new(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! `hoist network create`
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use hoist_args::network::CreateArgs;
 use hoist_cli_base::{
@@ -8,7 +8,6 @@ use hoist_cli_base::{
     spec::{SpecError, key_values},
 };
 use hoist_docker::dto::network::Created;
-use hoist_toolbox::{Collect, SortedMap};
 use serde_json::{Value, json};
 
 /// Creates a network and prints its ID.
@@ -65,7 +64,7 @@ fn pools(args: &CreateArgs) -> Result<Vec<Value>, SpecError> {
                 Subnet::parse(text).ok_or_else(|| SpecError::value("subnet", text, "expected ADDRESS/BITS"))?;
             Ok((subnet, json!({ "Subnet": text })))
         })
-        .try_collect_vec()?;
+        .collect::<Result<Vec<_>, SpecError>>()?;
     for text in &args.ip_ranges {
         let range = Subnet::parse(text).ok_or_else(|| SpecError::value("ip-range", text, "expected ADDRESS/BITS"))?;
         place("ip-range", text, &mut pools, range.address, "IPRange", json!(text))?;
@@ -74,7 +73,7 @@ fn pools(args: &CreateArgs) -> Result<Vec<Value>, SpecError> {
         let text = gateway.to_string();
         place("gateway", &text, &mut pools, *gateway, "Gateway", json!(text))?;
     }
-    let auxiliary: SortedMap<String, String> = key_values("aux-address", &args.aux_addresses, '=')?;
+    let auxiliary: BTreeMap<String, String> = key_values("aux-address", &args.aux_addresses, '=')?;
     for (name, address) in auxiliary {
         let ip: IpAddr = address.parse().map_err(|_| SpecError::value("aux-address", &address, "not an IP address"))?;
         let (_, pool) = pools
@@ -83,7 +82,7 @@ fn pools(args: &CreateArgs) -> Result<Vec<Value>, SpecError> {
             .ok_or_else(|| SpecError::value("aux-address", &address, "not in any subnet"))?;
         pool["AuxiliaryAddresses"][name] = json!(address);
     }
-    Ok(pools.into_iter().map(|(_, pool)| pool).collect_vec())
+    Ok(pools.into_iter().map(|(_, pool)| pool).collect())
 }
 
 fn place(

@@ -7,7 +7,6 @@ use hoist_cli_base::{
     format::{List, Row, time},
 };
 use hoist_docker::dto::network::Network;
-use hoist_toolbox::{Collect, Order};
 
 use crate::container::ls::short;
 
@@ -33,7 +32,7 @@ const LIST: List<'_> = List {
 pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     let mut lines: Vec<Network> =
         cx.client.get("/networks").query_opt("filters", filters(&args.filters)?).answer().await?;
-    lines.order_by(|a, b| a.name.cmp(&b.name));
+    lines.sort_by(|a, b| a.name.cmp(&b.name));
     let rows = lines
         .into_iter()
         .map(|line| {
@@ -48,7 +47,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
                 .set("Name", line.name)
                 .set("Scope", line.scope)
         })
-        .collect_vec();
+        .collect();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, args.no_trunc, rows)?;
     Ok(Exit::OK)
 }

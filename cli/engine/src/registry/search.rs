@@ -8,7 +8,6 @@ use hoist_cli_base::{
     format::{List, Row},
 };
 use hoist_docker::dto::image::SearchResult;
-use hoist_toolbox::Collect;
 
 use crate::container::ls::ellipsis;
 
@@ -48,7 +47,7 @@ pub async fn run(cx: &Context, args: SearchArgs) -> Outcome {
                 .set("Name", line.name)
                 .set("StarCount", line.star_count.to_string())
         })
-        .collect_vec();
+        .collect();
     LIST.print(cx.printer, args.format.as_deref(), false, args.no_trunc, rows)?;
     Ok(Exit::OK)
 }

@@ -8,7 +8,6 @@ use hoist_cli_base::{
 };
 use hoist_docker::dto::volume::{Volume, VolumeList};
 use hoist_proto::unit;
-use hoist_toolbox::{Collect, Order};
 
 const LIST: List<'_> = List {
     headings: &[
@@ -36,8 +35,8 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
         cx.printer.warn(warning);
     }
     let mut volumes = listed.volumes;
-    volumes.order_by(|a, b| a.name.cmp(&b.name));
-    let rows = volumes.iter().map(row).collect_vec();
+    volumes.sort_by(|a, b| a.name.cmp(&b.name));
+    let rows = volumes.iter().map(row).collect();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }

@@ -1,6 +1,6 @@
 //! Lists and inspects contexts.
 
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use serde_json::{Value, json};
 
 use crate::{
@@ -75,6 +75,6 @@ pub fn inspect(args: InspectArgs, choice: &Choice, store: &Store, printer: Print
         object["Storage"] = store.places(&name);
         objects.push(object);
     }
-    let objects = objects.into_iter().map(|object| (Kind::Context, object)).collect_vec();
+    let objects = objects.into_iter().map(|object| (Kind::Context, object)).collect();
     printer.text(rendered::render(args.format.as_deref(), objects)?)
 }

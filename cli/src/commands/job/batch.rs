@@ -7,7 +7,7 @@ use hoist_proto::{
     signal::Signal,
     spec::{ContainerSpec, FileContent, FileMount, JobBatch, Mount, MountKind},
 };
-use hoist_toolbox::{Collect, SYSTEM_DIRS};
+use hoist_toolbox::SYSTEM_DIRS;
 
 use super::{exported, sbatch::Sbatch, script::Script};
 use crate::{args::job::SubmitFlags, failure::Failure, spec::Surroundings};
@@ -180,7 +180,7 @@ impl Batch {
             }
         }
         let name = |variable: &str| variable.split('=').next().unwrap_or_default().to_owned();
-        let given: Vec<String> = container.env.iter().map(|variable| name(variable)).collect_vec();
+        let given: Vec<String> = container.env.iter().map(|variable| name(variable)).collect();
         container.env.extend(self.env.into_iter().filter(|variable| !given.contains(&name(variable))));
         // The program that runs the script handles this signal.
         container.stop_signal.get_or_insert_with(|| "SIGTERM".to_owned());

@@ -1,7 +1,6 @@
 //! `hoist job cancel`, `update`, `hold`, `release`, `requeue`, `rm` and `wait`.
 
 use hoist_proto::spec::{Job, JobChange, JobState};
-use hoist_toolbox::Collect;
 
 use super::{ls::these, path, request, when};
 use crate::{
@@ -66,7 +65,7 @@ async fn names(cx: &Context, args: NamesArgs, concerns: impl Fn(&Job) -> bool) -
         return Err(Failure::usage("jobs cannot be combined with --me, --user or --state"));
     }
     let known = these(cx, &WhichJobs { me: which.me, ..WhichJobs::default() }).await?;
-    let chosen: Vec<Job> = these(cx, &which).await?.into_iter().filter(|job| concerns(job)).collect_vec();
+    let chosen: Vec<Job> = these(cx, &which).await?.into_iter().filter(|job| concerns(job)).collect();
     for same in chosen.chunk_by(|one, next| one.number == next.number) {
         // A whole array needs only one request.
         let number = same[0].number;

@@ -1,11 +1,12 @@
 //! `hoist job cron …`, and `hoist job submit --cron`
 
+use std::collections::BTreeMap;
+
 use hoist_proto::{
     clock::Timestamp,
     spec::{Cron, CronSpec, JobRequest},
     unit,
 };
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::ls::whole_seconds;
 use crate::{
@@ -82,9 +83,9 @@ async fn change(cx: &Context, names: &[String], verb: &str) -> Outcome {
 }
 
 async fn ls(cx: &Context, args: CronLsArgs) -> Outcome {
-    let crons: SortedMap<String, Cron> = cx.client.get("/hoist/v1/crons").read().await?;
+    let crons: BTreeMap<String, Cron> = cx.client.get("/hoist/v1/crons").read().await?;
     let now = Timestamp::now();
-    let rows = crons.iter().map(|(name, cron)| row(name, cron, now)).collect_vec();
+    let rows = crons.iter().map(|(name, cron)| row(name, cron, now)).collect();
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }

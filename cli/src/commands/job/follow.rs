@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use hoist_manager::control::Started;
 use hoist_proto::spec::Task;
-use hoist_toolbox::Collect;
 
 use super::{
     path,
@@ -27,8 +26,8 @@ pub const LOOK: Duration = Duration::from_millis(200);
 pub async fn logs(cx: &Context, args: LogsArgs) -> Outcome {
     let tasks = tasks(cx, &args.job).await?;
     let chosen: Vec<&Task> = match args.rank {
-        Some(rank) => tasks.iter().filter(|task| task.slot == rank + 1).collect_vec(),
-        None => tasks.iter().collect_vec(),
+        Some(rank) => tasks.iter().filter(|task| task.slot == rank + 1).collect(),
+        None => tasks.iter().collect(),
     };
     if chosen.is_empty() {
         let rank = args.rank.map(|rank| format!("a task {rank} of ")).unwrap_or_default();

@@ -2,10 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use hoist_toolbox::{
-    Collect,
-    task::{self, InSet},
-};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -70,13 +66,13 @@ pub fn serve(
         let here = listener.local_addr()?;
         cx.printer.say(format!("forwarding http://{here} to port {port} of the job"));
         let (client, container) = (cx.client.clone(), container.to_owned());
-        running.push(AbortOnDropHandle::new(task::spawn(async move {
+        running.push(AbortOnDropHandle::new(tokio::spawn(async move {
             let mut talks = tokio::task::JoinSet::new();
             loop {
                 tokio::select! {
                     Ok((stream, _)) = listener.accept() => {
                         let (client, container) = (client.clone(), container.clone());
-                        talks.start(async move { talk(&client, stream, &container, port).await });
+                        talks.spawn(async move { talk(&client, stream, &container, port).await });
                     }
                     Some(_) = talks.join_next() => {}
                     else => return,
@@ -101,7 +97,7 @@ async fn talk(client: &Client, mut stream: TcpStream, container: &str, port: u16
 
 /// `hoist job forward`
 pub async fn run(cx: &Context, args: ForwardArgs) -> Outcome {
-    let forwards = args.ports.iter().map(|port| Forward::parse(port)).try_collect_vec()?;
+    let forwards = args.ports.iter().map(|port| Forward::parse(port)).collect::<Result<Vec<_>, _>>()?;
     let tasks = follow::tasks(cx, &args.job).await?;
     let task = tasks.iter().find(|task| task.slot == args.rank + 1);
     let container = task

@@ -5,7 +5,7 @@ use hoist_proto::{
     spec::{Job, JobState},
     unit,
 };
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 
 use crate::{
     Context, Exit, Outcome,
@@ -51,9 +51,9 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     let shown = jobs.iter().filter(|job| args.all || args.which.state.is_some() || !job.status.state.is_final());
     let now = Timestamp::now();
     let rows = if args.quiet || args.format.format.is_some() {
-        shown.map(|job| row(job, now)).collect_vec()
+        shown.map(|job| row(job, now)).collect()
     } else {
-        folded(shown.collect_vec(), now).into_iter().map(|(_, row)| row).collect_vec()
+        folded(shown.collect(), now).into_iter().map(|(_, row)| row).collect()
     };
     LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
@@ -92,7 +92,7 @@ pub fn ranges(numbers: &[u32]) -> String {
         [one] => Some(one.to_string()),
         [first, .., last] => Some(format!("{first}-{last}")),
     });
-    text.collect_vec().join(",")
+    text.collect::<Vec<_>>().join(",")
 }
 
 /// Returns the jobs that the flags select.
@@ -153,7 +153,7 @@ pub fn row(job: &Job, now: Timestamp) -> Row {
 /// Describes the requested resources, such as `2 gpu, 4 CPUs, 16GiB`.
 pub fn wants(job: &Job) -> String {
     let each = &job.spec.each;
-    let mut parts: Vec<String> = each.devices.iter().map(|(kind, count)| format!("{count} {kind}")).collect_vec();
+    let mut parts: Vec<String> = each.devices.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
     parts.extend(each.requests.iter().map(|request| match request.count {
         Some(count) if count > 0 => format!("{count} {}", request.what()),
         _ => request.what(),

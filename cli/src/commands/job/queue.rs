@@ -5,7 +5,6 @@ use hoist_proto::{
     spec::{Job, JobState, QueueSpec},
     unit,
 };
-use hoist_toolbox::{Collect, Order};
 
 use super::ls::{HEADINGS, folded, row, wants, whole_seconds};
 use crate::{
@@ -54,9 +53,9 @@ fn read(text: &str) -> Result<QueueSpec, String> {
 async fn list(cx: &Context, format: Option<&str>) -> Outcome {
     let jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").read().await?;
     let now = Timestamp::now();
-    let mut waiting: Vec<&Job> = jobs.iter().filter(|job| job.status.state == JobState::Pending).collect_vec();
+    let mut waiting: Vec<&Job> = jobs.iter().filter(|job| job.status.state == JobState::Pending).collect();
     // Sorted by the expected start, as far as it is known.
-    waiting.order_by_key(|job| {
+    waiting.sort_by_key(|job| {
         let expected = job.status.expected;
         (expected.is_none(), expected, std::cmp::Reverse(job.spec.priority), job.meta.created, job.number)
     });
@@ -70,10 +69,10 @@ async fn list(cx: &Context, format: Option<&str>) -> Outcome {
             .set("Starts", starts.unwrap_or_default())
     };
     let rows = if format.is_some() {
-        waiting.into_iter().map(|job| entry(job, row(job, now))).collect_vec()
+        waiting.into_iter().map(|job| entry(job, row(job, now))).collect()
     } else {
         // The first job of an array represents the others.
-        folded(waiting, now).into_iter().map(|(job, row)| entry(job, row)).collect_vec()
+        folded(waiting, now).into_iter().map(|(job, row)| entry(job, row)).collect()
     };
     LIST.print(cx.printer, format, false, false, rows)?;
     Ok(Exit::OK)

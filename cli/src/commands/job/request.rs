@@ -1,6 +1,6 @@
 //! Converts flags to a request to the queue.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use hoist_docker::{ApiVersion, translate};
 use hoist_manager::control::MOST_IN_ARRAY;
@@ -10,8 +10,7 @@ use hoist_proto::{
     },
     unit,
 };
-use hoist_toolbox::{Collect, json};
-use hoist_toolbox::{Order, SortedMap};
+use hoist_toolbox::json;
 
 use super::{batch::Batch, depend, sbatch, service, when::moment};
 use crate::{
@@ -63,7 +62,7 @@ pub(super) fn given(flags: &SubmitFlags) -> Result<ContainerSpec, Failure> {
 
 /// Moves the resources that the queue counts out of the container's, as the scheduler assigns the devices.
 fn take_resources(resources: &mut Resources) -> Result<JobResources, Failure> {
-    let mut devices: SortedMap<String, u32> = SortedMap::new();
+    let mut devices: BTreeMap<String, u32> = BTreeMap::new();
     let mut requests = Vec::new();
     for request in std::mem::take(&mut resources.device_requests) {
         if request.count == Some(-1) {
@@ -124,7 +123,7 @@ fn job_spec(flags: &SubmitFlags, container: ContainerSpec, each: JobResources) -
         singleton: after.singleton,
         begin: job.begin.as_deref().map(|text| moment("begin", text)).transpose()?,
         deadline: job.deadline.as_deref().map(|text| moment("deadline", text)).transpose()?,
-        labels: SortedMap::new(),
+        labels: BTreeMap::new(),
         image: None,
         registry_auth: None,
         batch: None,
@@ -197,8 +196,8 @@ fn array(text: &str) -> Result<ArrayRequest, Failure> {
             "--array {text:?} has {jobs} jobs, but an array can have at most {MOST_IN_ARRAY}"
         )));
     }
-    let mut indices: Vec<u32> = ranges.into_iter().flatten().collect_vec();
-    indices.order();
+    let mut indices: Vec<u32> = ranges.into_iter().flatten().collect();
+    indices.sort();
     indices.dedup();
     Ok(ArrayRequest { indices, at_once })
 }

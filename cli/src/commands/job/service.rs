@@ -6,7 +6,7 @@ use clap::{Parser, error::ContextKind};
 use hoist_compose::model::Project;
 use hoist_manager::control::one_off;
 use hoist_proto::spec::{ContainerSpec, RestartPolicy};
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use serde_json::Value;
 
 use super::request::given;
@@ -69,7 +69,7 @@ fn flags(value: &Value) -> Result<JobFlags, String> {
         if ORIGIN.contains(&key.as_str()) {
             return Err(format!("{key} cannot be set for a service, which already defines what to run"));
         }
-        let values = if let Value::Array(values) = value { values.iter().collect_vec() } else { vec![value] };
+        let values = if let Value::Array(values) = value { values.iter().collect() } else { vec![value] };
         for value in values {
             match value {
                 Value::Bool(true) => words.push(format!("--{key}")),

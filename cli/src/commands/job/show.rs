@@ -5,7 +5,7 @@ use hoist_proto::{
     spec::{Job, JobState},
     unit,
 };
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 
 use super::{
     called,
@@ -30,11 +30,11 @@ pub async fn run(cx: &Context, args: ShowArgs) -> Outcome {
     match args.format.as_deref() {
         Some("json") => cx.printer.line(json::to_string_pretty(&jobs).map_err(|e| Failure::from_error(&e))?)?,
         Some(format) => {
-            let rows = jobs.iter().map(|job| row(job, Timestamp::now())).collect_vec();
+            let rows = jobs.iter().map(|job| row(job, Timestamp::now())).collect();
             LIST.print(cx.printer, Some(format), false, true, rows)?;
         }
         None => {
-            let texts: Vec<String> = jobs.iter().map(text).collect_vec();
+            let texts: Vec<String> = jobs.iter().map(text).collect();
             cx.printer.text(texts.join("\n"))?;
         }
     }

@@ -4,9 +4,7 @@
 //! variables that it assigns, and those of the submitting shell. Whatever this misses or gets wrong, `srun` refuses
 //! inside the job.
 
-use std::path::Path;
-
-use hoist_toolbox::{Collect, SortedMap};
+use std::{collections::BTreeMap, path::Path};
 
 use super::sbatch::Sbatch;
 use crate::spec::Surroundings;
@@ -76,7 +74,7 @@ pub fn adopt(text: &str, has_image: bool, slurm: &mut Sbatch, around: &Surroundi
 struct Shell<'a> {
     around: &'a Surroundings,
     /// `None` for a value that is only known when the script runs.
-    assigned: SortedMap<String, Option<String>>,
+    assigned: BTreeMap<String, Option<String>>,
     used_home: bool,
 }
 
@@ -105,7 +103,7 @@ impl Shell<'_> {
     /// Returns the values of an option in a line, as far as they can be known.
     fn values(&mut self, line: &str, option: &str) -> Vec<String> {
         let rests = line.split(" #").next().unwrap_or(line).split(option).skip(1);
-        rests.filter_map(|rest| self.word(rest.strip_prefix(['=', ' '])?.trim_start())).collect_vec()
+        rests.filter_map(|rest| self.word(rest.strip_prefix(['=', ' '])?.trim_start())).collect()
     }
 
     fn variable(&mut self, name: &str) -> Option<String> {

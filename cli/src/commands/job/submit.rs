@@ -1,7 +1,6 @@
 //! `hoist job submit` and `hoist job run`
 
 use hoist_proto::spec::{Job, Submitted};
-use hoist_toolbox::Collect;
 
 use super::{
     change::ended,
@@ -77,7 +76,7 @@ pub async fn follow_new(cx: &Context, mut resolved: Resolved) -> Outcome {
         }
     }
     // Published ports are forwarded to this machine, wherever the job runs.
-    let forwards = flags.network.publish.iter().map(|port| Forward::parse(port)).try_collect_vec()?;
+    let forwards = flags.network.publish.iter().map(|port| Forward::parse(port)).collect::<Result<Vec<_>, _>>()?;
     flags.network.publish.clear();
     let request = resolved.request(cx).await?;
     let container = &request.spec.container;

@@ -1,8 +1,9 @@
 //! Follows the output of all tasks of a job, with the task's rank in front of each line.
 
+use std::collections::BTreeMap;
+
 use bytes::BytesMut;
 use hoist_proto::spec::Task;
-use hoist_toolbox::{SortedMap, task::InSet};
 use http_body_util::BodyExt;
 use tokio::{sync::mpsc, task::JoinSet};
 
@@ -33,7 +34,7 @@ struct Said {
 pub async fn follow_all(cx: &Context, job: &str, options: &Options) -> Result<(), Failure> {
     let (to, mut from) = mpsc::channel::<Said>(256);
     let mut readers: JoinSet<Result<(), Failure>> = JoinSet::new();
-    let mut labels: SortedMap<String, String> = SortedMap::new();
+    let mut labels: BTreeMap<String, String> = BTreeMap::new();
     let mut complete = false;
     loop {
         if !complete {
@@ -44,7 +45,7 @@ pub async fn follow_all(cx: &Context, job: &str, options: &Options) -> Result<()
                     let label = label(task, &tasks);
                     labels.insert(container.clone(), label.clone());
                     let (client, options, to) = (cx.client.clone(), options.clone(), to.clone());
-                    readers.start(async move { read(&client, &container, label, &options, &to).await });
+                    readers.spawn(async move { read(&client, &container, label, &options, &to).await });
                 }
             }
             complete = tasks.iter().all(|task| task.status.container_id.is_some() || task.status.state.is_final());

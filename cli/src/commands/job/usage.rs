@@ -1,7 +1,8 @@
 //! `hoist usage`
 
+use std::collections::BTreeMap;
+
 use hoist_proto::spec::{DeviceUse, UsageRow};
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::{
     Context, Exit, Outcome,
@@ -45,7 +46,7 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> Outcome {
         }
     }
     let rows: Vec<UsageRow> = cx.client.get("/hoist/v1/usage").read().await?;
-    let mut sums: SortedMap<String, Sum> = SortedMap::new();
+    let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
     let within = |row: &&UsageRow| {
         args.since.as_ref().is_none_or(|since| row.day >= *since) && args.until.as_ref().is_none_or(|u| row.day <= *u)
     };
@@ -98,7 +99,7 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> Outcome {
                 )
                 .set("EnergyKWh", format!("{:.3}", sum.energy()))
         })
-        .collect_vec();
+        .collect();
     list.print(cx.printer, args.format.as_deref(), false, false, rows)?;
     Ok(Exit::OK)
 }

@@ -1,7 +1,8 @@
 //! `hoist stack deploy`
 
+use std::collections::BTreeMap;
+
 use hoist_proto::spec::{PlanAction, ProjectEvent, UpOptions};
-use hoist_toolbox::SortedMap;
 
 use super::{project_args, services_of};
 use crate::{
@@ -17,7 +18,7 @@ pub async fn run(cx: &Context, args: DeployArgs) -> Outcome {
     let project_args = project_args(&args.compose_files, Some(&args.stack), args.quiet);
     let mut project = compose::load(cx, &project_args)?;
     if args.resolve_image != Resolve::Never {
-        let before: SortedMap<String, String> = services_of(cx, &args.stack)
+        let before: BTreeMap<String, String> = services_of(cx, &args.stack)
             .await?
             .into_iter()
             .map(|service| {
@@ -60,7 +61,7 @@ async fn detached(cx: &Context, project: &hoist_compose::model::Project, options
                 if quiet {
                     return Ok(Exit::OK);
                 }
-                let mut services: SortedMap<String, PlanAction> = SortedMap::new();
+                let mut services: BTreeMap<String, PlanAction> = BTreeMap::new();
                 for step in steps {
                     match (step.service, step.action) {
                         (_, PlanAction::Keep) => {}

@@ -1,6 +1,6 @@
 //! `hoist stack ls`
 
-use hoist_toolbox::{Collect, SortedMap};
+use std::collections::BTreeMap;
 
 use super::NAMESPACE;
 use crate::{
@@ -21,7 +21,7 @@ const LIST: List<'_> = List {
 /// Lists stacks.
 pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     let services = services_ls::list(cx, filters(&[format!("label={NAMESPACE}")])?).await?;
-    let mut stacks: SortedMap<String, usize> = SortedMap::new();
+    let mut stacks: BTreeMap<String, usize> = BTreeMap::new();
     for service in services {
         if let Some(stack) = service.spec.labels.get(NAMESPACE) {
             *stacks.entry(stack.clone()).or_default() += 1;
@@ -30,7 +30,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
     let row = |(name, services): (String, usize)| {
         Row::new().set("Name", name).set("Services", services.to_string()).set("Orchestrator", "Swarm")
     };
-    let rows = stacks.into_iter().map(row).collect_vec();
+    let rows = stacks.into_iter().map(row).collect();
     LIST.print(cx.printer, args.format.format.as_deref(), false, false, rows)?;
     Ok(Exit::OK)
 }

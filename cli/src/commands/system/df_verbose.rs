@@ -5,7 +5,6 @@ use hoist_docker::dto::{
     system::{BuildCache, DiskUsage},
 };
 use hoist_proto::unit;
-use hoist_toolbox::Collect;
 
 use super::df::{bytes, own_build_cache};
 use crate::{
@@ -91,10 +90,10 @@ fn rows(usage: &DiskUsage, whole: bool) -> [Vec<Row>; 4] {
     let first = |image| image::ls::rows(image, whole, false, true).into_iter().take(1);
     let own = |container: &Summary| container::ls::row(&Summary { size_root_fs: None, ..container.clone() }, whole);
     [
-        usage.images.iter().flatten().flat_map(first).collect_vec(),
-        usage.containers.iter().flatten().map(own).collect_vec(),
-        usage.volumes.iter().flatten().map(volume::ls::row).collect_vec(),
-        usage.build_cache.iter().flatten().map(result).collect_vec(),
+        usage.images.iter().flatten().flat_map(first).collect(),
+        usage.containers.iter().flatten().map(own).collect(),
+        usage.volumes.iter().flatten().map(volume::ls::row).collect(),
+        usage.build_cache.iter().flatten().map(result).collect(),
     ]
 }
 

@@ -1,6 +1,5 @@
 //! `hoist system dial-stdio`
 
-use hoist_toolbox::task;
 use tokio::io::AsyncWriteExt;
 
 use crate::{Context, Exit, Outcome};
@@ -8,7 +7,7 @@ use crate::{Context, Exit, Outcome};
 /// Connects standard input and output to the daemon's socket, for a client at the other end of an SSH connection.
 pub async fn run(cx: &Context) -> Outcome {
     let (mut reader, mut writer) = tokio::io::split(cx.client.open().await?);
-    task::spawn(async move {
+    tokio::spawn(async move {
         let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut writer).await;
         let _ = writer.shutdown().await;
     });

@@ -1,6 +1,5 @@
 //! `hoist events`
 
-use hoist_toolbox::{Collect, Order};
 use serde_json::Value;
 
 use crate::{
@@ -65,8 +64,8 @@ fn line(event: &Value) -> String {
         .flatten()
         // A line break in a label must not create a fake event.
         .map(|(key, value)| format!("{}={}", key.replace('\n', "\\n"), text(value).replace('\n', "\\n")))
-        .collect_vec();
-    attributes.order();
+        .collect();
+    attributes.sort();
     let mut out = format!("{} {} {}", time::precise(nanos), text(&event["Type"]), text(&event["Action"]));
     let id = text(&event["Actor"]["ID"]);
     if !id.is_empty() {

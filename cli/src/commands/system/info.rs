@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use hoist_proto::unit;
-use hoist_toolbox::{Collect, Order};
 use serde_json::Value;
 
 use super::version;
@@ -65,14 +64,13 @@ fn text(info: &Value) -> String {
     line(2, "Network", list(&info["Plugins"]["Network"]).join(" "));
     line(2, "Log", list(&info["Plugins"]["Log"]).join(" "));
     swarm(&info["Swarm"], &mut line);
-    let runtimes: Vec<String> =
-        info["Runtimes"].as_object().into_iter().flat_map(|map| map.keys().cloned()).collect_vec();
+    let runtimes: Vec<String> = info["Runtimes"].as_object().into_iter().flat_map(|map| map.keys().cloned()).collect();
     line(1, "Runtimes", runtimes.join(" "));
     line(1, "Default Runtime", plain("DefaultRuntime"));
     line(1, "Security Options", String::new());
     for option in list(&info["SecurityOptions"]) {
         let name = option.split(',').next().unwrap_or_default().trim_start_matches("name=").to_owned();
-        let details: Vec<&str> = option.split(',').skip(1).collect_vec();
+        let details: Vec<&str> = option.split(',').skip(1).collect();
         if details.is_empty() {
             line(2, "", name);
         } else {
@@ -115,8 +113,8 @@ fn swarm(swarm: &Value, line: &mut impl FnMut(usize, &str, String)) {
     }
     line(2, "Node Address", show(&swarm["NodeAddr"]));
     let managers = swarm["RemoteManagers"].as_array().into_iter().flatten();
-    let mut addresses: Vec<String> = managers.map(|manager| show(&manager["Addr"])).collect_vec();
-    addresses.order();
+    let mut addresses: Vec<String> = managers.map(|manager| show(&manager["Addr"])).collect();
+    addresses.sort();
     if !addresses.is_empty() {
         line(2, "Manager Addresses", String::new());
         addresses.into_iter().for_each(|address| line(3, "", address));
@@ -167,5 +165,5 @@ fn show(value: &Value) -> String {
 }
 
 fn list(value: &Value) -> Vec<String> {
-    value.as_array().into_iter().flatten().map(show).collect_vec()
+    value.as_array().into_iter().flatten().map(show).collect()
 }

@@ -1,7 +1,5 @@
 //! The short forms of a service's parts and of resources.
 
-use hoist_toolbox::Collect;
-
 use super::lists::{list, names};
 use super::{Context, entry, mapping, set_default, string, waits};
 use crate::load::node::{Entries, Node, Value};
@@ -16,7 +14,7 @@ pub(super) fn command(node: &mut Node, context: &mut Context<'_>) -> Result<(), 
         return Ok(());
     }
     let words = words::split(text)?;
-    node.value = Value::Seq(words.into_iter().map(|word| node.string(word)).collect_vec());
+    node.value = Value::Seq(words.into_iter().map(|word| node.string(word)).collect());
     Ok(())
 }
 

@@ -1,7 +1,5 @@
 //! Lists that may also be mappings, and values that may also be lists.
 
-use hoist_toolbox::Collect;
-
 use super::{Context, string, waits};
 use crate::load::node::{Entries, Node, Value};
 
@@ -105,7 +103,7 @@ pub(super) fn hosts(node: &mut Node, context: &mut Context<'_>) -> Result<(), St
             for (host, value) in entries {
                 let ips = match &value.value {
                     Value::Seq(items) => {
-                        items.iter().map(|ip| ip.string(bare(ip.as_str().unwrap_or_default()))).collect_vec()
+                        items.iter().map(|ip| ip.string(bare(ip.as_str().unwrap_or_default()))).collect()
                     }
                     _ => vec![value.string(bare(&value.text().unwrap_or_default()))],
                 };

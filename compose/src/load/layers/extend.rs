@@ -7,8 +7,6 @@ use std::{
     rc::Rc,
 };
 
-use hoist_toolbox::Collect;
-
 use super::{Layers, Surroundings};
 use crate::{
     diagnostic::{circle, nearest},
@@ -69,11 +67,8 @@ impl Layers<'_> {
         else {
             return;
         };
-        let extending: Vec<String> = services
-            .iter()
-            .filter(|(_, node)| node.get("extends").is_some())
-            .map(|(name, _)| name.clone())
-            .collect_vec();
+        let extending: Vec<String> =
+            services.iter().filter(|(_, node)| node.get("extends").is_some()).map(|(name, _)| name.clone()).collect();
         if extending.is_empty() {
             return;
         }
@@ -171,7 +166,7 @@ impl Layers<'_> {
             Some(file) => format!("{} ({})", link.name, self.report.display_name(file).display()),
             None => link.name.clone(),
         };
-        let names: Vec<String> = chain.iter().map(|(link, _, _)| called(link)).chain([called(again)]).collect_vec();
+        let names: Vec<String> = chain.iter().map(|(link, _, _)| called(link)).chain([called(again)]).collect();
         if let Some((_, _, mark)) = chain.iter().find(|(link, _, _)| link == again) {
             let message = format!("service \"{}\": extends forms a cycle: {}", again.name, circle(&names));
             self.report.error(*mark, message);

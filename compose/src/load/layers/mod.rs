@@ -6,7 +6,6 @@ mod extend;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use hoist_toolbox::Collect;
 use indexmap::IndexMap;
 
 use super::discover::{Found, is_remote, read_env, remote};
@@ -72,7 +71,7 @@ impl<'a> Layers<'a> {
 
     /// Parses the files of the project; those with errors are left out.
     pub fn parse_all(&mut self, files: &[ConfigFile]) -> Vec<Document> {
-        let documents: Vec<Document> = files.iter().filter_map(|file| self.parse(file, None)).collect_vec();
+        let documents: Vec<Document> = files.iter().filter_map(|file| self.parse(file, None)).collect();
         // An override file in which everything is commented out changes nothing, but a project needs some content.
         if let Some(first) = documents.first()
             && documents.len() == files.len()
@@ -128,7 +127,7 @@ impl<'a> Layers<'a> {
             base,
             environment: Rc::new(found.environment.clone()),
         };
-        self.including = found.files.iter().filter_map(ConfigFile::path).map(Path::to_owned).collect_vec();
+        self.including = found.files.iter().filter_map(ConfigFile::path).map(Path::to_owned).collect();
         self.load(documents, &surroundings)
     }
 
@@ -201,7 +200,7 @@ impl<'a> Layers<'a> {
     fn included(&mut self, entry: &Node, surroundings: &Surroundings) -> Option<Node> {
         let texts = |key: &str| -> Vec<(PathBuf, Mark)> {
             let items = entry.get(key).and_then(Node::as_seq).unwrap_or_default();
-            items.iter().filter_map(|item| Some((PathBuf::from(item.as_str()?), item.mark))).collect_vec()
+            items.iter().filter_map(|item| Some((PathBuf::from(item.as_str()?), item.mark))).collect()
         };
         let mut local = true;
         for (path, mark) in texts("path").iter().filter(|(path, _)| is_remote(&path.to_string_lossy())) {
@@ -213,7 +212,7 @@ impl<'a> Layers<'a> {
         }
         let resolve = |path: &Path| clean(&surroundings.directory.join(path));
         let paths: Vec<(PathBuf, Mark)> =
-            texts("path").into_iter().map(|(path, mark)| (resolve(&path), mark)).collect_vec();
+            texts("path").into_iter().map(|(path, mark)| (resolve(&path), mark)).collect();
         let Some((first, _)) = paths.first() else {
             self.report.error(entry.mark, "include: the key \"path\" is missing");
             return None;
@@ -226,7 +225,7 @@ impl<'a> Layers<'a> {
             if self.including.contains(path) {
                 let files = self.including.iter().chain([path]);
                 let names: Vec<String> =
-                    files.map(|file| self.report.display_name(file).display().to_string()).collect_vec();
+                    files.map(|file| self.report.display_name(file).display().to_string()).collect();
                 self.report.error(*mark, format!("include forms a cycle: {}", circle(&names)));
                 return None;
             }
@@ -240,10 +239,8 @@ impl<'a> Layers<'a> {
         let outside = self.including.len();
         self.depth += 1;
         self.including.extend(paths.iter().map(|(path, _)| path.clone()));
-        let documents: Vec<Document> = paths
-            .iter()
-            .filter_map(|(path, mark)| self.parse(&ConfigFile::Path(path.clone()), Some(*mark)))
-            .collect_vec();
+        let documents: Vec<Document> =
+            paths.iter().filter_map(|(path, mark)| self.parse(&ConfigFile::Path(path.clone()), Some(*mark))).collect();
         let mut tree = self.load(documents, &inner);
         strip_resets(&mut tree);
         self.including.truncate(outside);

@@ -4,9 +4,10 @@
 //! many files have a closing bracket directly below its key. Such lines are indented further, and the text is parsed
 //! again. White space has no meaning there, and positions are reported as in the original file.
 
-use std::borrow::Cow;
-
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// The maximum number of bytes that may be parsed again because of such lines.
 const MAX_PARSED_AGAIN: usize = 256 << 20;
@@ -15,15 +16,15 @@ const MAX_PARSED_AGAIN: usize = 256 << 20;
 pub(super) struct Layout<'a> {
     text: Cow<'a, str>,
     /// How many columns were added to each line, counted from 1.
-    added: SortedMap<usize, usize>,
+    added: BTreeMap<usize, usize>,
     /// The brackets whose lines have been indented, by line and written column.
-    indented: SortedSet<(usize, usize)>,
+    indented: BTreeSet<(usize, usize)>,
     parsed_again: usize,
 }
 
 impl<'a> Layout<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        Layout { text: Cow::Borrowed(text), added: SortedMap::new(), indented: SortedSet::new(), parsed_again: 0 }
+        Layout { text: Cow::Borrowed(text), added: BTreeMap::new(), indented: BTreeSet::new(), parsed_again: 0 }
     }
 
     pub(super) fn text(&self) -> &str {
@@ -39,7 +40,7 @@ impl<'a> Layout<'a> {
     /// again. `open` contains the positions at which the currently open lists and mappings begin, and `last` the end of
     /// the last event, both in characters. Returns false if no bracket is the cause.
     pub(super) fn indent(&mut self, open: impl Iterator<Item = usize>, last: usize) -> bool {
-        let mut starts: Vec<(usize, bool)> = open.map(|start| (start, false)).collect_vec();
+        let mut starts: Vec<(usize, bool)> = open.map(|start| (start, false)).collect();
         // The parser does not report a bracket that may turn out to be a key before it is closed.
         starts.push((last, true));
         let Some(start) = self.brackets(&starts).into_iter().next() else { return false };

@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use hoist_toolbox::Collect;
 use raft::eraftpb::Entry;
 
 /// How many entries share a buffer.
@@ -21,7 +20,7 @@ pub(super) fn last(entries: &mut VecDeque<Entry>) {
     }
     let group = entries.iter_mut().rev().take(GROUP);
     let parts: Vec<&mut Bytes> =
-        group.flat_map(|entry| [&mut entry.data, &mut entry.context]).filter(|part| part.len() <= SMALL).collect_vec();
+        group.flat_map(|entry| [&mut entry.data, &mut entry.context]).filter(|part| part.len() <= SMALL).collect();
     let mut buffer = BytesMut::with_capacity(parts.iter().map(|part| part.len()).sum());
     parts.iter().for_each(|part| buffer.extend_from_slice(part));
     let mut buffer = buffer.freeze();

@@ -1,8 +1,9 @@
 //! Converts the container of a service: what it runs, and its environment.
 
+use std::collections::BTreeMap;
+
 use hoist_compose::model::{self, Project, Service};
 use hoist_proto::spec::{ContainerSpec, Healthcheck, Hook, Logging, PullPolicy, RestartPolicy, Ulimit};
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::{Inputs, Problems, mounts, network, resources, security};
 
@@ -52,7 +53,7 @@ pub(super) fn container(
         dns: service.dns.clone(),
         dns_search: service.dns_search.clone(),
         dns_options: service.dns_opt.clone(),
-        extra_hosts: service.extra_hosts.pairs().map(|(host, ip)| (host.to_owned(), ip.to_owned())).collect_vec(),
+        extra_hosts: service.extra_hosts.pairs().map(|(host, ip)| (host.to_owned(), ip.to_owned())).collect(),
         links: network::links(project, service),
         resources: resources::resources(service),
         security: security::security(service, inputs, problems),
@@ -62,7 +63,7 @@ pub(super) fn container(
             .ulimits
             .iter()
             .map(|(name, limit)| Ulimit { name: name.clone(), soft: limit.soft, hard: limit.hard })
-            .collect_vec(),
+            .collect(),
         shm_size: service.shm_size.and_then(|size| u64::try_from(size.0).ok()),
         storage_options: pairs(&service.storage_opt),
         oom_kill_disable: service.oom_kill_disable,
@@ -72,12 +73,12 @@ pub(super) fn container(
             options: pairs(&logging.options),
         }),
         runtime: service.runtime.clone(),
-        post_start: service.post_start.iter().map(hook).collect_vec(),
-        pre_stop: service.pre_stop.iter().map(hook).collect_vec(),
+        post_start: service.post_start.iter().map(hook).collect(),
+        pre_stop: service.pre_stop.iter().map(hook).collect(),
     }
 }
 
-pub(super) fn pairs(map: &model::Map<String>) -> SortedMap<String, String> {
+pub(super) fn pairs(map: &model::Map<String>) -> BTreeMap<String, String> {
     map.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
@@ -89,7 +90,7 @@ fn environment(variables: &model::Map<Option<String>>) -> Vec<String> {
             Some(value) => format!("{key}={value}"),
             None => key.clone(),
         })
-        .collect_vec()
+        .collect()
 }
 
 fn pull(service: &Service) -> PullPolicy {

@@ -1,18 +1,19 @@
 //! `deploy:`: how many containers, on which nodes, and how they are restarted and updated.
 
+use std::collections::BTreeMap;
+
 use hoist_compose::model::{self, Deploy, Service};
 use hoist_proto::spec::{
     EndpointMode, FailureAction, Placement, PlacementStrategy, Rebalance, RestartCondition, ServiceMode,
     ServiceRestart, UpdateConfig, UpdateOrder, VolumePolicy,
 };
 use hoist_scheduler::Constraint;
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::Problems;
 
 /// Returns the labels of the service itself, not of its containers. Docker's clients recognise a stack by the last one.
-pub(super) fn labels(project: &str, service: &Service) -> SortedMap<String, String> {
-    let mut labels: SortedMap<String, String> =
+pub(super) fn labels(project: &str, service: &Service) -> BTreeMap<String, String> {
+    let mut labels: BTreeMap<String, String> =
         service.deploy.as_ref().map(|deploy| super::container::pairs(&deploy.labels)).unwrap_or_default();
     labels.insert("com.docker.stack.namespace".into(), project.to_owned());
     labels
@@ -85,7 +86,7 @@ pub(super) fn placement(service: &Service, problems: &mut Problems) -> Placement
     }
     Placement {
         constraints: placement.constraints.clone(),
-        spread: placement.preferences.iter().filter_map(|preference| preference.spread.clone()).collect_vec(),
+        spread: placement.preferences.iter().filter_map(|preference| preference.spread.clone()).collect(),
         max_replicas_per_node: (placement.max_replicas_per_node > 0)
             .then(|| u32::try_from(placement.max_replicas_per_node).unwrap_or(u32::MAX)),
         platforms: Vec::new(),

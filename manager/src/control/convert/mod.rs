@@ -13,12 +13,13 @@ mod resources;
 mod security;
 mod unsupported;
 
+use std::collections::BTreeMap;
+
 use hoist_compose::model::{Project, Service};
 use hoist_proto::{
     label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE},
     spec::{ComposeOrigin, Dependency, DependencyCondition, NetworkSpec, ServiceSpec, TaskSpec, VolumeSpec},
 };
-use hoist_toolbox::{Collect, Order, SortedMap};
 
 use crate::hash::digest;
 
@@ -66,7 +67,7 @@ pub(crate) struct DesiredFile {
     pub(crate) name: String,
     pub(crate) secret: bool,
     pub(crate) external: bool,
-    pub(crate) labels: SortedMap<String, String>,
+    pub(crate) labels: BTreeMap<String, String>,
     pub(crate) data: Vec<u8>,
 }
 
@@ -74,7 +75,7 @@ pub(crate) struct DesiredFile {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Inputs {
     /// The contents of the files that the project names, or the reasons why they cannot be read.
-    pub(crate) files: SortedMap<String, Result<Vec<u8>, String>>,
+    pub(crate) files: BTreeMap<String, Result<Vec<u8>, String>>,
     /// The images that services would build and that already exist.
     pub(crate) built: Vec<String>,
 }
@@ -104,7 +105,7 @@ pub(crate) fn convert(project: &Project, chosen: &[String], inputs: &Inputs) -> 
     };
     unsupported::check(project, inputs, &mut problems);
     let mut desired = Desired { project: project.name.clone(), ..Desired::default() };
-    desired.known = project.services.keys().chain(project.disabled_services.keys()).cloned().collect_vec();
+    desired.known = project.services.keys().chain(project.disabled_services.keys()).cloned().collect();
     for name in order.names() {
         let Some(service) = project.services.get(name) else { continue };
         let chosen = chosen.is_empty() || chosen.iter().any(|one| one == name);
@@ -140,7 +141,7 @@ fn one_service(
     let config_hash = project.config_hash(service);
     let depends_on = dependencies(project, service);
     let labels = &mut container.labels;
-    let config_files: Vec<String> = project.compose_files.iter().map(|path| path.display().to_string()).collect_vec();
+    let config_files: Vec<String> = project.compose_files.iter().map(|path| path.display().to_string()).collect();
     let working_dir = project.working_dir.display().to_string();
     labels.insert(PROJECT.into(), project.name.clone());
     labels.insert(SERVICE.into(), service.name.clone());
@@ -191,8 +192,8 @@ pub(crate) fn needed_files(project: &Project) -> Vec<String> {
     let secrets = project.secrets.values().filter(|secret| !secret.external).filter_map(|secret| secret.file.clone());
     let configs = project.configs.values().filter(|config| !config.external).filter_map(|config| config.file.clone());
     let profiles = project.services.values().filter_map(|service| security::seccomp_file(service).map(str::to_owned));
-    let mut files: Vec<String> = secrets.chain(configs).chain(profiles).collect_vec();
-    files.order();
+    let mut files: Vec<String> = secrets.chain(configs).chain(profiles).collect();
+    files.sort();
     files.dedup();
     files
 }
@@ -220,7 +221,7 @@ fn dependencies(project: &Project, service: &Service) -> Vec<Dependency> {
             restart: dependency.restart,
             own: pre_start::is_step_of(project, name, service),
         })
-        .collect_vec()
+        .collect()
 }
 
 /// Formats dependencies for other tools: `db:service_healthy:false,…`.
@@ -234,7 +235,7 @@ fn depends_on_label(service: &Service) -> String {
         };
         format!("{name}:{condition}:{}", dependency.restart)
     };
-    service.depends_on.iter().map(one).collect_vec().join(",")
+    service.depends_on.iter().map(one).collect::<Vec<_>>().join(",")
 }
 
 fn bound_to(service: &Service) -> Vec<String> {
@@ -245,8 +246,8 @@ fn bound_to(service: &Service) -> Vec<String> {
         .iter()
         .filter(|from| !from.starts_with("container:"))
         .map(|from| from.split(':').next().unwrap_or(from).to_owned());
-    let mut names: Vec<String> = shared.chain(mounts).collect_vec();
-    names.order();
+    let mut names: Vec<String> = shared.chain(mounts).collect();
+    names.sort();
     names.dedup();
     names
 }
@@ -258,8 +259,8 @@ pub(crate) fn resource_labels(
     key: &str,
     own: impl Iterator<Item = (String, String)>,
     definition: &impl serde::Serialize,
-) -> SortedMap<String, String> {
-    let mut labels: SortedMap<String, String> = own.collect();
+) -> BTreeMap<String, String> {
+    let mut labels: BTreeMap<String, String> = own.collect();
     labels.insert(PROJECT.into(), project.to_owned());
     labels.insert(format!("com.docker.compose.{kind}"), key.to_owned());
     labels.insert(VERSION.into(), env!("CARGO_PKG_VERSION").into());

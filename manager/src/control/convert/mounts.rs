@@ -5,7 +5,6 @@ use hoist_proto::{
     label::PROJECT,
     spec::{FileContent, FileMount, Mount, MountKind, VolumeSpec},
 };
-use hoist_toolbox::{Collect, Order};
 
 use super::{
     Desired, DesiredFile, DesiredResource, Inputs, Problems, container::pairs, resource_labels, resources::bytes,
@@ -15,8 +14,8 @@ use super::{
 /// Returns the named volumes that a service mounts.
 pub(super) fn keys(service: &Service) -> Vec<String> {
     let volumes = service.volumes.iter().filter(|mount| mount.kind == model::MountKind::Volume);
-    let mut keys: Vec<String> = volumes.filter_map(|mount| mount.source.clone()).collect_vec();
-    keys.order();
+    let mut keys: Vec<String> = volumes.filter_map(|mount| mount.source.clone()).collect();
+    keys.sort();
     keys.dedup();
     keys
 }
@@ -34,7 +33,7 @@ pub(super) fn volume(project: &Project, key: &str, volume: &model::Volume) -> De
 
 pub(super) fn mounts(project: &Project, service: &Service, problems: &mut Problems) -> Vec<Mount> {
     let mut mounts: Vec<Mount> =
-        service.volumes.iter().filter_map(|mount| one_mount(project, service, mount, problems)).collect_vec();
+        service.volumes.iter().filter_map(|mount| one_mount(project, service, mount, problems)).collect();
     mounts.extend(service.tmpfs.iter().filter_map(|text| tmpfs(service, text, problems)));
     mounts
 }
@@ -119,7 +118,7 @@ pub(super) fn volumes_from(project: &Project, service: &Service) -> Vec<String> 
             None => first_container(project, text),
         }
     };
-    service.volumes_from.iter().map(one).collect_vec()
+    service.volumes_from.iter().map(one).collect()
 }
 
 /// Returns the secrets and configs of a service. Their contents are only references until the records are known.
@@ -177,8 +176,8 @@ pub(super) fn stored_files(project: &Project, inputs: &Inputs, desired: &mut Des
         .iter()
         .flat_map(|service| &service.spec.task.container.files)
         .map(|file| (file.secret, file.source.clone()))
-        .collect_vec();
-    used.order();
+        .collect();
+    used.sort();
     used.dedup();
     for (secret, key) in used {
         let kind = if secret { "secret" } else { "config" };

@@ -1,8 +1,9 @@
 //! Networks, addresses and ports.
 
+use std::collections::BTreeMap;
+
 use hoist_compose::model::{self, Project, Service};
 use hoist_proto::spec::{IpamPool, IpamSpec, NetworkAttachment, NetworkMode, NetworkSpec, PortSpec, PublishMode};
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::{DesiredResource, Problems, container::pairs, resource_labels, security::first_container};
 
@@ -11,7 +12,7 @@ pub(super) fn keys(service: &Service) -> Vec<String> {
     if service.network_mode.is_some() {
         return Vec::new();
     }
-    service.networks_by_priority().into_iter().map(str::to_owned).collect_vec()
+    service.networks_by_priority().into_iter().map(str::to_owned).collect()
 }
 
 pub(super) fn network(
@@ -35,7 +36,7 @@ pub(super) fn network(
             .aux_addresses
             .iter()
             .filter_map(|(name, text)| Some((name.clone(), address(&Some(text.clone()), "auxiliary address")?)))
-            .collect::<SortedMap<_, _>>();
+            .collect::<BTreeMap<_, _>>();
         pools.push(IpamPool { subnet: pool.subnet.clone(), ip_range: pool.ip_range.clone(), gateway, aux_addresses });
     }
     let own = network.labels.iter().map(|(key, value)| (key.clone(), value.clone()));
@@ -102,7 +103,7 @@ pub(super) fn attachments(project: &Project, service: &Service, problems: &mut P
             .link_local_ips
             .iter()
             .filter_map(|text| text.parse().map_err(|_| fail("link-local address", text)).ok())
-            .collect_vec();
+            .collect();
         let service_mac = service.mac_address.clone().filter(|_| position == 0);
         attachments.push(NetworkAttachment {
             network: network.name.clone(),
@@ -125,7 +126,7 @@ pub(super) fn attachments(project: &Project, service: &Service, problems: &mut P
 /// name, and belongs to [`attachments`]: the service may be created later.
 pub(super) fn links(project: &Project, service: &Service) -> Vec<String> {
     let own = if keys(service).is_empty() { to_services(project, service) } else { Vec::new() };
-    own.into_iter().chain(service.external_links.iter().cloned()).collect_vec()
+    own.into_iter().chain(service.external_links.iter().cloned()).collect()
 }
 
 fn to_services(project: &Project, service: &Service) -> Vec<String> {
@@ -133,7 +134,7 @@ fn to_services(project: &Project, service: &Service) -> Vec<String> {
         let (target, alias) = link.split_once(':').unwrap_or((link, link));
         format!("{}:{alias}", first_container(project, target))
     };
-    service.links.iter().map(link).collect_vec()
+    service.links.iter().map(link).collect()
 }
 
 pub(super) fn ports(service: &Service, problems: &mut Problems) -> Vec<PortSpec> {

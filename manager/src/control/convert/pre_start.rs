@@ -2,11 +2,12 @@
 //! the one before it, and the prepared service depends on the last. Steps are therefore placed, started, restarted
 //! after a change and reported like all other services (05-services.md, pre_start).
 
+use std::collections::BTreeMap;
+
 use hoist_compose::model::{
     Dependency, DependencyCondition, Deploy, Extensions, Healthcheck, PreStart, Project, RestartPolicy, Service,
 };
 use hoist_proto::label::PRE_START_OF;
-use hoist_toolbox::{Collect, SortedMap};
 
 /// Label on a step's containers: the hash of the prepared service's definition, so that the steps run again when it
 /// changes.
@@ -27,11 +28,11 @@ pub(crate) fn is_step_of(project: &Project, step: &str, service: &Service) -> bo
 ///
 /// # Errors
 /// Fails if a service of the file already has the name of a step.
-pub(crate) fn expand(project: &mut Project) -> Result<SortedMap<String, Vec<String>>, Vec<String>> {
-    let mut steps_of = SortedMap::new();
+pub(crate) fn expand(project: &mut Project) -> Result<BTreeMap<String, Vec<String>>, Vec<String>> {
+    let mut steps_of = BTreeMap::new();
     let mut problems = Vec::new();
     let with_steps: Vec<Service> =
-        project.services.values().filter(|service| !service.pre_start.is_empty()).cloned().collect_vec();
+        project.services.values().filter(|service| !service.pre_start.is_empty()).cloned().collect();
     for service in with_steps {
         let definition = project.config_hash(&service);
         let image = project.image_of(&service);

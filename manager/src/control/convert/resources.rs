@@ -2,12 +2,11 @@
 
 use hoist_compose::model::{self, Service};
 use hoist_proto::spec::{DeviceMapping, DeviceRequest, Resources};
-use hoist_toolbox::Collect;
 
 pub(super) fn resources(service: &Service) -> Resources {
     let blkio = service.blkio_config.clone().unwrap_or_default();
     let rates = |devices: &[model::ThrottleDevice]| {
-        devices.iter().map(|device| (device.path.clone(), bytes(device.rate).unwrap_or(0))).collect_vec()
+        devices.iter().map(|device| (device.path.clone(), bytes(device.rate).unwrap_or(0))).collect()
     };
     let mut resources = Resources {
         nano_cpus: service.cpus.and_then(nano_cpus),
@@ -24,17 +23,13 @@ pub(super) fn resources(service: &Service) -> Resources {
         memory_swappiness: service.mem_swappiness.and_then(positive_or_zero),
         pids: service.pids_limit,
         blkio_weight: blkio.weight,
-        blkio_weight_device: blkio
-            .weight_device
-            .iter()
-            .map(|device| (device.path.clone(), device.weight))
-            .collect_vec(),
+        blkio_weight_device: blkio.weight_device.iter().map(|device| (device.path.clone(), device.weight)).collect(),
         device_read_bps: rates(&blkio.device_read_bps),
         device_write_bps: rates(&blkio.device_write_bps),
         device_read_iops: rates(&blkio.device_read_iops),
         device_write_iops: rates(&blkio.device_write_iops),
         cgroup_parent: service.cgroup_parent.clone(),
-        devices: service.devices.iter().filter(|device| is_path(device)).map(device).collect_vec(),
+        devices: service.devices.iter().filter(|device| is_path(device)).map(device).collect(),
         device_cgroup_rules: service.device_cgroup_rules.clone(),
         device_requests: requests(service),
         reserved_nano_cpus: None,
@@ -64,7 +59,7 @@ fn is_path(device: &model::DeviceMapping) -> bool {
 fn requests(service: &Service) -> Vec<DeviceRequest> {
     let mut requests = Vec::new();
     let names: Vec<String> =
-        service.devices.iter().filter(|device| !is_path(device)).map(|device| device.source.clone()).collect_vec();
+        service.devices.iter().filter(|device| !is_path(device)).map(|device| device.source.clone()).collect();
     if !names.is_empty() {
         requests.push(DeviceRequest { driver: Some("cdi".into()), device_ids: names, ..DeviceRequest::default() });
     }

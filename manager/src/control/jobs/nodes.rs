@@ -1,7 +1,6 @@
 //! The cluster's nodes as shown to users of the job queue.
 
 use hoist_proto::spec::{Availability, JobState, NodeState, QueueNode};
-use hoist_toolbox::{Collect, Order};
 
 use super::Control;
 use crate::jobs::View;
@@ -24,14 +23,14 @@ impl Control {
                     drained: is_there && !takes,
                     nano_cpus: description.nano_cpus,
                     memory: description.memory,
-                    partitions: members.map(|(partition, _)| partition.name.clone()).collect_vec(),
+                    partitions: members.map(|(partition, _)| partition.name.clone()).collect(),
                     features: node
                         .spec
                         .labels
                         .iter()
                         .filter(|(_, value)| *value == "true")
                         .map(|(name, _)| name.clone())
-                        .collect_vec(),
+                        .collect(),
                     ..QueueNode::default()
                 };
                 for kind in &description.devices {
@@ -46,7 +45,7 @@ impl Control {
                 }
                 nodes.push(shown);
             }
-            nodes.order_by(|one, other| one.name.cmp(&other.name));
+            nodes.sort_by(|one, other| one.name.cmp(&other.name));
             nodes
         })
     }

@@ -1,13 +1,12 @@
 //! `down`: containers in reverse order of dependency, then networks, and volumes when asked.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use hoist_proto::{
     id::ServiceId,
     spec::{ClusterNetwork, ClusterVolume, DownOptions, ImageRemoval, Lifecycle, NodeState, ProjectEvent, Service},
 };
 use hoist_store::{Index, Tx};
-use hoist_toolbox::{Collect, Order, SortedSet};
 use tokio::sync::mpsc;
 
 use super::lifecycle::chosen;
@@ -23,7 +22,7 @@ const ACKNOWLEDGED: Duration = Duration::from_secs(30);
 /// The objects that a `down` is removing.
 #[derive(Debug, Default)]
 struct Going {
-    services: SortedSet<ServiceId>,
+    services: BTreeSet<ServiceId>,
     /// `Network NAME`, `Volume NAME`: the removals that agents will report.
     resources: Vec<String>,
     images: Vec<String>,
@@ -89,8 +88,8 @@ impl Control {
 /// Marks what is to be removed, in one transaction.
 fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, ControlError> {
     let mut going = Going::default();
-    let networks = tx.networks().by(Index::Project, project).cloned().collect_vec();
-    let volumes = tx.volumes().by(Index::Project, project).cloned().collect_vec();
+    let networks: Vec<_> = tx.networks().by(Index::Project, project).cloned().collect();
+    let volumes: Vec<_> = tx.volumes().by(Index::Project, project).cloned().collect();
     let services = match chosen(tx, project, &options.services) {
         // Volumes left by an earlier `down` are still a project.
         Err(ControlError::NoSuchProject(_)) if !networks.is_empty() || (options.volumes && !volumes.is_empty()) => {
@@ -107,12 +106,12 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, 
     let (staying, leaving): (Vec<_>, Vec<_>) =
         services.into_iter().partition(|service| is_orphan(service) && !options.remove_orphans);
     // Finish an earlier `down` that was interrupted.
-    let unfinished = tx
+    let unfinished: Vec<_> = tx
         .services()
         .by(Index::Project, project)
         .filter(|service| service.spec.lifecycle == Lifecycle::Removed)
         .map(|service| service.id.clone())
-        .collect_vec();
+        .collect();
     going.services.extend(unfinished);
     for service in &leaving {
         going.services.insert(service.id.clone());
@@ -129,7 +128,7 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, 
             service.spec.remove_volumes = options.volumes;
         })?;
     }
-    going.images.order();
+    going.images.sort();
     going.images.dedup();
     if !options.services.is_empty() {
         return Ok(going);

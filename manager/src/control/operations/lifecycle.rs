@@ -1,6 +1,6 @@
 //! `stop`, `start`, `scale` and `rm`: changes to services that exist.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use hoist_proto::{
     id::ServiceId,
@@ -10,7 +10,6 @@ use hoist_proto::{
     },
 };
 use hoist_store::{Index, Tables, Tx};
-use hoist_toolbox::{Collect, SortedSet};
 use tokio::sync::mpsc;
 
 use crate::control::{
@@ -22,7 +21,7 @@ use crate::control::{
 
 /// Returns the project's services of these names, with the steps that prepare them; all services when no name is given.
 pub(super) fn chosen(tables: &Tables, project: &str, names: &[String]) -> Result<Vec<Arc<Service>>, ControlError> {
-    let all: Vec<Arc<Service>> = tables.services().by(Index::Project, project).cloned().collect_vec();
+    let all: Vec<Arc<Service>> = tables.services().by(Index::Project, project).cloned().collect();
     if all.is_empty() {
         return Err(ControlError::NoSuchProject(project.to_owned()));
     }
@@ -36,7 +35,7 @@ pub(super) fn chosen(tables: &Tables, project: &str, names: &[String]) -> Result
         .filter(|service| {
             names.is_empty() || key(service).iter().chain(pre_start::owner(service)).any(|name| names.contains(name))
         })
-        .collect_vec())
+        .collect())
 }
 
 /// Whether this is a `pre_start` step that has succeeded. It does not run again when its service is stopped and
@@ -96,7 +95,7 @@ impl Control {
                 Ok::<_, ControlError>(services)
             })
             .await?;
-        let ids: SortedSet<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
+        let ids: BTreeSet<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
         watcher.know(ids.clone());
         watcher.until(|tables, _| all_stopped(tables, &ids)).await
     }
@@ -121,7 +120,7 @@ impl Control {
                 Ok::<_, ControlError>(services)
             })
             .await?;
-        let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect_vec();
+        let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
         watcher.know(ids.clone());
         self.watch_up(&mut watcher, &ids, options.wait, options.wait_timeout).await?;
         self.tell_ready(&ids, events).await;
@@ -135,7 +134,7 @@ impl Control {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), Failure> {
         let mut watcher = self.watcher(events);
-        let names: Vec<String> = options.scale.keys().cloned().collect_vec();
+        let names: Vec<String> = options.scale.keys().cloned().collect();
         let services = self
             .inner
             .store
@@ -168,7 +167,7 @@ impl Control {
                 Ok::<_, ControlError>(services)
             })
             .await?;
-        let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect_vec();
+        let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
         watcher.know(ids.clone());
         self.watch_up(&mut watcher, &ids, false, None).await?;
         self.tell_ready(&ids, events).await;
@@ -182,7 +181,7 @@ impl Control {
             .store
             .update(|tx| {
                 let services = chosen(tx, name, &options.services)?;
-                let (mut going, mut running) = (SortedSet::new(), Vec::new());
+                let (mut going, mut running) = (BTreeSet::new(), Vec::new());
                 for service in services {
                     let stopped = tx.tasks_of(&service.id).all(|task| task.status.state.is_final());
                     if !stopped && !options.stop {
@@ -225,11 +224,11 @@ fn add_dependencies(tables: &Tables, services: &mut Vec<Arc<Service>>) {
 }
 
 fn start(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
-    let over = tx
+    let over: Vec<_> = tx
         .tasks_of(&service.id)
         .filter(|task| task.desired <= TaskState::Running && task.status.state.is_final())
         .map(|task| task.id.clone())
-        .collect_vec();
+        .collect();
     for task in over {
         tx.modify::<Task>(&task, |task| task.desired = TaskState::Shutdown)?;
     }

@@ -6,7 +6,6 @@ mod prepare;
 mod up;
 
 use hoist_proto::spec::ProjectEvent;
-use hoist_toolbox::task::Tracked;
 use tokio::sync::mpsc;
 
 pub use prepare::{own_paths, read_files};
@@ -31,7 +30,7 @@ impl Control {
     {
         let (sender, receiver) = mpsc::channel(LINES);
         let work = work(self.clone(), sender.clone());
-        self.inner.requests.start(async move {
+        self.inner.requests.spawn(async move {
             let last = match work.await {
                 Ok(()) => ProjectEvent::Done,
                 Err(Failure(message)) => ProjectEvent::Error { message, exit_code: 1 },

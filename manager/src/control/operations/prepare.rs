@@ -1,13 +1,16 @@
 //! Reads and fetches everything that a project's plan needs.
 
-use std::path::Path;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use futures_util::future::join_all;
 use hoist_compose::model::{Dependents, MountKind, Project};
 use hoist_proto::spec::{
     GivenFile, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, UpOptions, UpRequest,
 };
-use hoist_toolbox::{Collect, SortedMap, SortedSet, json};
+use hoist_toolbox::json;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::control::{
@@ -21,7 +24,7 @@ pub(super) struct Prepared {
     pub(super) desired: Desired,
     pub(super) options: UpOptions,
     pub(super) known: Known,
-    credentials: SortedMap<String, String>,
+    credentials: BTreeMap<String, String>,
 }
 
 /// Maximum size of a secret or config, in bytes.
@@ -51,7 +54,7 @@ impl Control {
         let steps = pre_start::expand(&mut project).map_err(ControlError::Invalid)?;
         let steps_of = |name: &String| steps.get(name).into_iter().flatten().cloned();
         let chosen: Vec<String> =
-            options.services.iter().flat_map(|name| std::iter::once(name.clone()).chain(steps_of(name))).collect_vec();
+            options.services.iter().flat_map(|name| std::iter::once(name.clone()).chain(steps_of(name))).collect();
         let mut inputs = Inputs { built: options.to_be_built.clone(), ..Inputs::default() };
         let mut given = request.files;
         for path in needed_files(&project) {
@@ -93,11 +96,11 @@ impl Control {
     }
 
     /// Returns the external networks and volumes that are not on this machine; `None` when that cannot be determined.
-    async fn missing(&self, desired: &Desired) -> Option<SortedSet<(ResourceKind, String)>> {
+    async fn missing(&self, desired: &Desired) -> Option<BTreeSet<(ResourceKind, String)>> {
         let networks = desired.networks.iter().filter(|one| one.external).map(|one| &one.spec.name);
         let volumes = desired.volumes.iter().filter(|one| one.external).map(|one| &one.spec.name);
         let all = networks.map(|name| (ResourceKind::Network, name));
-        let mut missing = SortedSet::new();
+        let mut missing = BTreeSet::new();
         for (kind, name) in all.chain(volumes.map(|name| (ResourceKind::Volume, name))) {
             if !self.inner.images.has(kind, name).await? {
                 missing.insert((kind, name.clone()));
@@ -119,11 +122,11 @@ impl Control {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), ControlError> {
         let planned = self.preview(prepared)?;
-        let mut wanted: SortedMap<(String, Option<String>), PullPolicy> = SortedMap::new();
+        let mut wanted: BTreeMap<(String, Option<String>), PullPolicy> = BTreeMap::new();
         let makes =
             |step: &&PlanStep| matches!(step.action, PlanAction::Create | PlanAction::Recreate | PlanAction::Start);
         let steps = planned.plan.steps.iter().filter(makes);
-        let made: SortedSet<&str> = steps.filter_map(|step| step.service.as_deref()).collect();
+        let made: BTreeSet<&str> = steps.filter_map(|step| step.service.as_deref()).collect();
         for service in &prepared.desired.services {
             let container = &service.spec.task.container;
             let policy = prepared.options.pull.unwrap_or(container.pull);
@@ -161,8 +164,8 @@ impl Control {
 
 /// Reads the files whose bytes a project needs, for [`UpRequest::files`].
 #[hoist_toolbox::boxed]
-pub async fn read_files(project: &Project) -> SortedMap<String, GivenFile> {
-    let mut files = SortedMap::new();
+pub async fn read_files(project: &Project) -> BTreeMap<String, GivenFile> {
+    let mut files = BTreeMap::new();
     for path in needed_files(project) {
         let given = read(&path).await.map_or_else(GivenFile::Unreadable, GivenFile::Bytes);
         files.insert(path, given);
@@ -189,7 +192,7 @@ pub fn own_paths(project: &Project) -> Vec<String> {
     let is_shared = rustix::fs::statfs(directory).is_ok_and(|found| SHARED.contains(&found.f_type));
     let mounts = project.services.values().flat_map(|service| &service.volumes);
     let binds = mounts.filter(|mount| mount.kind == MountKind::Bind).filter_map(|mount| mount.source.clone());
-    binds.filter(|source| !is_shared && Path::new(source).starts_with(directory)).collect_vec()
+    binds.filter(|source| !is_shared && Path::new(source).starts_with(directory)).collect()
 }
 
 async fn read(path: &str) -> Result<Vec<u8>, String> {

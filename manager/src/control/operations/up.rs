@@ -1,10 +1,11 @@
 //! `up`, `create` and their plan.
 
+use std::collections::BTreeSet;
+
 use hoist_proto::{
     id::ServiceId,
     spec::{Plan, ProjectEvent, UpRequest},
 };
-use hoist_toolbox::SortedSet;
 use tokio::sync::mpsc;
 
 use crate::control::{
@@ -46,7 +47,7 @@ impl Control {
                 Ok::<_, ControlError>(planned)
             })
             .await?;
-        let removed = planned.removed.iter().cloned().collect::<SortedSet<_>>();
+        let removed = planned.removed.iter().cloned().collect::<BTreeSet<_>>();
         watcher.know(planned.services.iter().chain(&planned.removed).cloned());
         watcher.know_resources(name);
         for message in planned.plan.warnings.clone() {

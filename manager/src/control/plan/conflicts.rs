@@ -1,9 +1,8 @@
 //! Conflicts over container names and host ports, which only one service can have.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use hoist_proto::spec::{Lifecycle, PortSpec, Protocol, Service, ServiceSpec};
-use hoist_toolbox::SortedSet;
 
 use super::Planner;
 use crate::control::ControlError;
@@ -34,7 +33,7 @@ impl<'a> Holders<'a> {
     }
 
     /// Returns the indices of services that share a name or port with this one, in order.
-    fn rivals(&self, spec: &ServiceSpec) -> SortedSet<usize> {
+    fn rivals(&self, spec: &ServiceSpec) -> BTreeSet<usize> {
         let names = container_name(spec).and_then(|name| self.names.get(name));
         let ports = spec.task.container.ports.iter();
         let ports = ports.filter_map(|port| self.ports.get(&(port.protocol, single(port)?)));

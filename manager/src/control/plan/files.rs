@@ -1,19 +1,20 @@
 //! Secrets and configs: records never change, so new content becomes a new record, and the services that use it are
 //! recreated with it.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::{
     id::{ConfigId, SecretId},
     label::PROJECT,
     spec::{Config, FileContent, Meta, PlanAction, ResourceKind, Secret},
 };
-use hoist_toolbox::{Collect, SortedMap};
 
 use super::Planner;
 use crate::{control::ControlError, hash::digest};
 
 /// Plans the secrets and configs; returns the record's id for each reference (`secret:KEY`, `config:KEY`).
-pub(super) fn plan(planner: &mut Planner<'_>) -> Result<SortedMap<String, String>, ControlError> {
-    let mut ids = SortedMap::new();
+pub(super) fn plan(planner: &mut Planner<'_>) -> Result<BTreeMap<String, String>, ControlError> {
+    let mut ids = BTreeMap::new();
     let desired = planner.desired;
     for file in &desired.files {
         let (kind, word) =
@@ -97,11 +98,11 @@ pub(super) fn unused(planner: &mut Planner<'_>) {
     for task in tables.tasks().iter() {
         note(&task.spec.container.files);
     }
-    let ours = |labels: &SortedMap<String, String>| labels.get(PROJECT) == Some(project);
+    let ours = |labels: &BTreeMap<String, String>| labels.get(PROJECT) == Some(project);
     let secrets =
         tables.secrets().iter().filter(|secret| ours(&secret.labels) && !used.contains(&secret.id.to_string()));
-    planner.planned.writes.unused_secrets = secrets.map(|secret| secret.id.clone()).collect_vec();
+    planner.planned.writes.unused_secrets = secrets.map(|secret| secret.id.clone()).collect();
     let configs =
         tables.configs().iter().filter(|config| ours(&config.labels) && !used.contains(&config.id.to_string()));
-    planner.planned.writes.unused_configs = configs.map(|config| config.id.clone()).collect_vec();
+    planner.planned.writes.unused_configs = configs.map(|config| config.id.clone()).collect();
 }

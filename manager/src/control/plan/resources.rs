@@ -1,11 +1,12 @@
 //! Networks and volumes.
 
+use std::collections::BTreeMap;
+
 use hoist_proto::{
     id::{NetworkId, VolumeId},
     label::CONFIG_HASH,
     spec::{ClusterNetwork, ClusterVolume, Meta, NetworkSpec, OVERLAY, PlanAction, ResourceKind},
 };
-use hoist_toolbox::{Collect, SortedMap};
 
 use hoist_store::Tables;
 
@@ -13,8 +14,8 @@ use super::Planner;
 use crate::control::ControlError;
 
 /// Plans the networks; returns the record's id for each key.
-pub(super) fn networks(planner: &mut Planner<'_>) -> Result<SortedMap<String, NetworkId>, ControlError> {
-    let mut ids = SortedMap::new();
+pub(super) fn networks(planner: &mut Planner<'_>) -> Result<BTreeMap<String, NetworkId>, ControlError> {
+    let mut ids = BTreeMap::new();
     let desired = planner.desired;
     for wanted in &desired.networks {
         let name = &wanted.spec.name;
@@ -141,8 +142,8 @@ fn is_template(name: &str) -> bool {
 }
 
 /// Plans the volumes. A volume whose definition changed is kept: its data is worth more.
-pub(super) fn volumes(planner: &mut Planner<'_>) -> Result<SortedMap<String, VolumeId>, ControlError> {
-    let mut ids = SortedMap::new();
+pub(super) fn volumes(planner: &mut Planner<'_>) -> Result<BTreeMap<String, VolumeId>, ControlError> {
+    let mut ids = BTreeMap::new();
     let desired = planner.desired;
     for wanted in &desired.volumes {
         let name = &wanted.spec.name;
@@ -166,7 +167,7 @@ pub(super) fn volumes(planner: &mut Planner<'_>) -> Result<SortedMap<String, Vol
                     noted: false,
                     removing: false,
                     // A volume that was created by hand is probably on the node that received this request.
-                    nodes: planner.known.asked.iter().filter(|_| is_here).cloned().collect_vec(),
+                    nodes: planner.known.asked.iter().filter(|_| is_here).cloned().collect(),
                 };
                 let id = volume.id.clone();
                 if !wanted.external {

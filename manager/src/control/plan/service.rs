@@ -1,5 +1,7 @@
 //! Services: those to create, update, scale or stop, and those that are up to date.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use hoist_proto::{
     id::{NetworkId, ServiceId, VolumeId},
     spec::{
@@ -7,7 +9,6 @@ use hoist_proto::{
         ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
     },
 };
-use hoist_toolbox::{Collect, SortedMap, SortedSet};
 
 use super::{Planner, containers::Containers};
 use crate::{
@@ -18,22 +19,22 @@ use crate::{
 /// Plans every service, dependencies first.
 pub(super) fn plan(
     planner: &mut Planner<'_>,
-    networks: &SortedMap<String, NetworkId>,
-    volumes: &SortedMap<String, VolumeId>,
-    files: &SortedMap<String, String>,
+    networks: &BTreeMap<String, NetworkId>,
+    volumes: &BTreeMap<String, VolumeId>,
+    files: &BTreeMap<String, String>,
 ) -> Result<(), ControlError> {
-    let mut hashes: SortedMap<String, String> = SortedMap::new();
-    let mut renewed: SortedSet<String> = SortedSet::new();
+    let mut hashes: BTreeMap<String, String> = BTreeMap::new();
+    let mut renewed: BTreeSet<String> = BTreeSet::new();
     let desired = planner.desired;
     let scaled = |wanted: &DesiredService| {
         let mut spec = wanted.spec.clone();
         scale(planner, wanted, &mut spec).map(|()| spec)
     };
-    let specs = desired.services.iter().map(scaled).try_collect_vec()?;
+    let specs = desired.services.iter().map(scaled).collect::<Result<Vec<_>, _>>()?;
     limits::check_tasks(planner.tables, specs.iter())?;
     for (wanted, mut spec) in desired.services.iter().zip(specs) {
-        spec.task.networks = wanted.networks.iter().filter_map(|key| networks.get(key).cloned()).collect_vec();
-        spec.task.volumes = wanted.volumes.iter().filter_map(|key| volumes.get(key).cloned()).collect_vec();
+        spec.task.networks = wanted.networks.iter().filter_map(|key| networks.get(key).cloned()).collect();
+        spec.task.volumes = wanted.volumes.iter().filter_map(|key| volumes.get(key).cloned()).collect();
         bind(planner, wanted, &mut spec, files, &hashes);
         let steps = planner.planned.plan.steps.len();
         let service = one(planner, wanted, spec);
@@ -84,8 +85,8 @@ fn bind(
     planner: &Planner<'_>,
     wanted: &DesiredService,
     spec: &mut ServiceSpec,
-    files: &SortedMap<String, String>,
-    hashes: &SortedMap<String, String>,
+    files: &BTreeMap<String, String>,
+    hashes: &BTreeMap<String, String>,
 ) {
     let mut bound = Vec::new();
     for file in &mut spec.task.container.files {
@@ -191,7 +192,7 @@ fn recreate_cause(
     wanted: &DesiredService,
     there: &Service,
     spec: &mut ServiceSpec,
-    tasks: &SortedMap<u32, &Task>,
+    tasks: &BTreeMap<u32, &Task>,
 ) -> Option<String> {
     let options = planner.options;
     if options.no_recreate {
@@ -230,8 +231,8 @@ fn keep_definition(spec: &mut ServiceSpec, there: &ServiceSpec) {
 }
 
 /// Returns the newest task of each slot, without those that are being removed.
-fn current<'a>(planner: &Planner<'a>, service: &Service) -> SortedMap<u32, &'a Task> {
-    let mut newest: SortedMap<u32, &Task> = SortedMap::new();
+fn current<'a>(planner: &Planner<'a>, service: &Service) -> BTreeMap<u32, &'a Task> {
+    let mut newest: BTreeMap<u32, &Task> = BTreeMap::new();
     for task in planner.tables.tasks_of(&service.id).filter(|task| task.desired != TaskState::Remove) {
         let key = |task: &Task| (task.desired <= TaskState::Running, task.meta.created, task.meta.version);
         let slot = newest.entry(task.slot.max(1)).or_insert(task);
@@ -256,7 +257,7 @@ fn containers(
     planner: &mut Planner<'_>,
     wanted: &DesiredService,
     service: &Service,
-    tasks: &SortedMap<u32, &Task>,
+    tasks: &BTreeMap<u32, &Task>,
     recreate: Option<&str>,
 ) {
     let count = slots(service.spec.mode);
@@ -292,7 +293,7 @@ fn containers(
     steps.add(next, count, PlanAction::Create, &missing);
     planner.planned.plan.steps.extend(steps.finish());
     let surplus: Vec<String> =
-        tasks.iter().filter(|(slot, _)| **slot > count).map(|(_, task)| task.name.clone()).collect_vec();
+        tasks.iter().filter(|(slot, _)| **slot > count).map(|(_, task)| task.name.clone()).collect();
     for name in surplus {
         let cause = format!("scaled to {count}");
         planner.step(PlanAction::Remove, ResourceKind::Container, &name, Some(&wanted.key), &cause);

@@ -1,10 +1,11 @@
 //! Checks a service's definition by itself, without looking at the cluster.
 
+use std::collections::BTreeSet;
+
 use hoist_proto::spec::{
     EndpointMode, PublishMode, Rebalance, RestartCondition, ServiceSpec, UpdateConfig, VolumePolicy,
 };
 use hoist_scheduler::Constraint;
-use hoist_toolbox::SortedSet;
 
 use crate::control::ControlError;
 
@@ -78,7 +79,7 @@ fn check_update(what: &str, config: Option<&UpdateConfig>) -> Result<(), Control
 }
 
 fn check_ports(spec: &ServiceSpec) -> Result<(), ControlError> {
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     for port in &spec.task.container.ports {
         if port.mode == PublishMode::Ingress && spec.endpoint_mode == EndpointMode::Dnsrr {
             return Err(ControlError::Refused(
@@ -98,7 +99,7 @@ fn check_ports(spec: &ServiceSpec) -> Result<(), ControlError> {
 }
 
 fn check_files(spec: &ServiceSpec) -> Result<(), ControlError> {
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     for file in &spec.task.container.files {
         if file.target.is_empty() {
             return Err(ControlError::Refused(format!("{:?} has no target file", file.source)));

@@ -1,6 +1,6 @@
 //! Decides when a request has ended.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use hoist_proto::{
     clock::Timestamp,
@@ -11,7 +11,6 @@ use hoist_proto::{
     },
 };
 use hoist_store::Tables;
-use hoist_toolbox::{Collect, SortedSet};
 
 use crate::tasks::{self, Condition, Verdict, dependency_state, verdict};
 
@@ -64,7 +63,7 @@ fn service_up(tables: &Tables, service: &Service, must_be_healthy: bool, healthy
         .tasks_of(&service.id)
         .filter(|task| task.desired <= TaskState::Running && task.spec_hash == service.spec_hash)
         .map(|task| &**task)
-        .collect_vec();
+        .collect();
     // Unless all tasks have the current definition, some are still being replaced.
     let leaving = tables.tasks_of(&service.id).any(|task| {
         task.desired <= TaskState::Running && task.spec_hash != service.spec_hash
@@ -186,7 +185,7 @@ fn waits(tables: &Tables, service: &Service, name: &str) -> Outcome {
 }
 
 /// Checks whether all tasks of the services have stopped.
-pub(crate) fn all_stopped(tables: &Tables, services: &SortedSet<ServiceId>) -> Outcome {
+pub(crate) fn all_stopped(tables: &Tables, services: &BTreeSet<ServiceId>) -> Outcome {
     let running = services
         .iter()
         .flat_map(|id| tables.tasks_of(id))
@@ -201,7 +200,7 @@ pub(crate) fn all_stopped(tables: &Tables, services: &SortedSet<ServiceId>) -> O
 }
 
 /// Checks whether the services have been removed.
-pub(crate) fn all_gone(tables: &Tables, services: &SortedSet<ServiceId>) -> Outcome {
+pub(crate) fn all_gone(tables: &Tables, services: &BTreeSet<ServiceId>) -> Outcome {
     let mut tasks = services.iter().flat_map(|id| tables.tasks_of(id));
     if let Some(why) = tasks.find_map(|task| failing(task)) {
         return Outcome::Failed(why);

@@ -8,7 +8,6 @@ use hoist_proto::{
     spec::{Health, Task, TaskState, TaskStatus},
 };
 use hoist_store::Tables;
-use hoist_toolbox::Collect;
 
 use super::{Failure, Outcome, Watcher, all_up};
 use crate::tasks::short_name;
@@ -35,7 +34,7 @@ fn unsteady(tables: &Tables, services: &[ServiceId], now: Timestamp) -> Vec<(Tas
         .filter(|task| task.desired == TaskState::Running && task.status.state == TaskState::Running)
         .filter(|task| task.status.health == Health::None && is_unsteady(&task.status))
         .map(|task| (task.id.clone(), task.status.restart_count))
-        .collect_vec()
+        .collect()
 }
 
 fn has_ended(tables: &Tables, task: &TaskId, restarts: u32) -> bool {

@@ -1,11 +1,13 @@
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use hoist_proto::{
     id::NodeId,
     spec::{Availability, Mount, Node, NodeState, Service, ServiceMode, ServiceSpec, Task, TaskState},
 };
 use hoist_store::{StoreError, Tx};
-use hoist_toolbox::{SortedMap, SortedSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -23,9 +25,9 @@ volumes: {data: {}}
 ";
 
 /// The nodes on which the tasks of each service run.
-fn nodes(world: &World) -> SortedMap<String, SortedSet<NodeId>> {
+fn nodes(world: &World) -> BTreeMap<String, BTreeSet<NodeId>> {
     world.store.view(|tables| {
-        let mut nodes = SortedMap::<String, SortedSet<NodeId>>::new();
+        let mut nodes = BTreeMap::<String, BTreeSet<NodeId>>::new();
         let runs = |task: &&Arc<Task>| task.status.state == TaskState::Running && task.desired == TaskState::Running;
         for task in tables.tasks().iter().filter(runs) {
             nodes.entry(task.service_name.to_string()).or_default().extend(task.node.clone());
@@ -35,7 +37,7 @@ fn nodes(world: &World) -> SortedMap<String, SortedSet<NodeId>> {
 }
 
 /// The node of each slot of a service that runs.
-fn slots(world: &World, service: &str) -> SortedMap<u32, NodeId> {
+fn slots(world: &World, service: &str) -> BTreeMap<u32, NodeId> {
     world.store.view(|tables| {
         let service = tables.services().named(service).expect("the service is there");
         let tasks = tables.tasks_of(&service.id).filter(|task| task.status.state == TaskState::Running);
@@ -49,7 +51,7 @@ async fn set(world: &World, node: &NodeId, change: impl Fn(&mut Node) + Send + S
 }
 
 /// Returns the reasons why the tasks of a service wait.
-fn waits(world: &World, service: &str) -> SortedSet<String> {
+fn waits(world: &World, service: &str) -> BTreeSet<String> {
     world.store.view(|tables| {
         let tasks = tables.tasks().iter().filter(|task| task.service_name == *service && task.node.is_none());
         tasks.filter_map(|task| task.status.error.clone()).collect()
@@ -75,11 +77,11 @@ async fn a_task_waits_for_the_node_that_has_its_volume() {
     world.up(SHOP).await;
     world.run().await;
     let home = nodes(&world)["demo_db"].first().unwrap().clone();
-    assert_eq!(nodes(&world)["demo_backup"], SortedSet::from([home.clone()]), "{}", world.describe());
+    assert_eq!(nodes(&world)["demo_backup"], BTreeSet::from([home.clone()]), "{}", world.describe());
     // Other nodes have fewer tasks now, and the data stays where it is.
     world.up(&SHOP.replace("image: db", "image: db2")).await;
     world.run().await;
-    assert_eq!(nodes(&world)["demo_db"], SortedSet::from([home.clone()]), "{}", world.describe());
+    assert_eq!(nodes(&world)["demo_db"], BTreeSet::from([home.clone()]), "{}", world.describe());
 
     let name = world.store.view(|tables| tables.nodes().get(&home).unwrap().description.hostname.clone());
     for (why, state, availability) in
@@ -97,7 +99,7 @@ async fn a_task_waits_for_the_node_that_has_its_volume() {
         })
         .await;
         world.run().await;
-        assert_eq!(nodes(&world)["demo_db"], SortedSet::from([home.clone()]), "{}", world.describe());
+        assert_eq!(nodes(&world)["demo_db"], BTreeSet::from([home.clone()]), "{}", world.describe());
     }
 }
 
@@ -135,13 +137,13 @@ async fn replicas_keep_the_volumes_that_they_have_on_their_nodes() {
         control(&world).create_service(spec).await.unwrap();
         world.run().await;
         let first = slots(&world, "db");
-        assert_eq!(first.values().collect::<SortedSet<_>>().len(), 3, "{}", world.describe());
+        assert_eq!(first.values().collect::<BTreeSet<_>>().len(), 3, "{}", world.describe());
         // The tasks are gone; only the recorded volumes are left.
         scale(&world, "db", 0).await;
         assert_eq!(world.describe(), "");
         scale(&world, "db", 3).await;
         let second = slots(&world, "db");
-        let nodes = |slots: &SortedMap<u32, NodeId>| slots.values().cloned().collect::<SortedSet<_>>();
+        let nodes = |slots: &BTreeMap<u32, NodeId>| slots.values().cloned().collect::<BTreeSet<_>>();
         assert_eq!(nodes(&second), nodes(&first), "{source}");
         if source != "data" {
             assert_eq!(second, first);
@@ -168,7 +170,7 @@ volumes: {one: {}, two: {}}
 ";
     world.up(yaml).await;
     world.run().await;
-    let all: SortedSet<NodeId> = nodes(&world).into_values().flatten().collect();
+    let all: BTreeSet<NodeId> = nodes(&world).into_values().flatten().collect();
     assert_eq!((all.len(), nodes(&world).len()), (1, 3), "{}", world.describe());
 }
 

@@ -1,7 +1,5 @@
 //! Checks that examine one instruction after the other.
 
-use hoist_toolbox::Collect;
-
 use super::{super::*, CheckContext, Findings};
 
 pub(super) fn check(file: &Dockerfile, context: &CheckContext<'_>, plan: &Plan, findings: &mut Findings) {
@@ -21,7 +19,7 @@ pub(super) fn check(file: &Dockerfile, context: &CheckContext<'_>, plan: &Plan, 
     for stage in &plan.stages {
         let body = file.instructions.get(stage.body.clone()).unwrap_or_default();
         for name in ["CMD", "HEALTHCHECK", "ENTRYPOINT"] {
-            let same: Vec<&Instruction> = body.iter().filter(|instruction| instruction.name() == name).collect_vec();
+            let same: Vec<&Instruction> = body.iter().filter(|instruction| instruction.name() == name).collect();
             for early in same.iter().rev().skip(1) {
                 findings.add(
                     "MultipleInstructionsDisallowed",
@@ -39,7 +37,7 @@ pub(super) fn check(file: &Dockerfile, context: &CheckContext<'_>, plan: &Plan, 
 fn casing(file: &Dockerfile, findings: &mut Findings) {
     let is_upper = |word: &Word| !word.text.contains(|c: char| c.is_ascii_lowercase());
     let is_lower = |word: &Word| !word.text.contains(|c: char| c.is_ascii_uppercase());
-    let keywords: Vec<&Word> = file.instructions.iter().map(|instruction| &instruction.keyword).collect_vec();
+    let keywords: Vec<&Word> = file.instructions.iter().map(|instruction| &instruction.keyword).collect();
     let upper = keywords.iter().filter(|word| is_upper(word)).count();
     let lower = keywords.iter().filter(|word| is_lower(word)).count();
     for word in keywords {
@@ -131,7 +129,7 @@ fn ignored(transfer: &Transfer, context: &CheckContext<'_>, findings: &mut Findi
         if remote || word.text.contains(['$', '*', '?', '[']) {
             continue;
         }
-        let parts: Vec<&str> = word.text.split('/').filter(|part| !part.is_empty() && *part != ".").collect_vec();
+        let parts: Vec<&str> = word.text.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
         if !parts.is_empty() && ignore.is_ignored(&parts.join("/")) {
             let message = format!("Attempting to Copy file \"{}\" that is excluded by .dockerignore", word.text);
             findings.add("CopyIgnoredFile", word.span, message);

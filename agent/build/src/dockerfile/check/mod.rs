@@ -6,8 +6,7 @@ mod stages;
 mod tests;
 mod variables;
 
-use hoist_toolbox::{DeserializeFields, Order};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Dockerfile, GlobalScope, IgnoreFile, Plan, Span};
 
@@ -40,7 +39,7 @@ pub const CHECKS: [&str; 21] = [
 const EXPERIMENTAL: [&str; 1] = ["InvalidDefinitionDescription"];
 
 /// One finding.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializeFields)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Warning {
     /// The check's name.
     pub rule: String,
@@ -97,7 +96,7 @@ pub fn check(file: &Dockerfile, global: &GlobalScope, plan: &Plan, context: &Che
         let wanted = !EXPERIMENTAL.contains(&warning.rule.as_str()) || named(&directive.experimental, &warning.rule);
         wanted && !named(&directive.skip, &warning.rule)
     });
-    warnings.order_by(|a, b| (a.span, &a.rule).cmp(&(b.span, &b.rule)));
+    warnings.sort_by(|a, b| (a.span, &a.rule).cmp(&(b.span, &b.rule)));
     warnings.dedup();
     warnings
 }

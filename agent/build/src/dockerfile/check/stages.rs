@@ -1,6 +1,6 @@
 //! Checks of stages: names, platforms, shells and working directories.
 
-use hoist_toolbox::SortedMap;
+use std::collections::BTreeMap;
 
 use super::{super::*, Findings};
 
@@ -122,7 +122,7 @@ fn describe(file: &Dockerfile, index: usize, name: Option<&str>, findings: &mut 
 /// Checks that each `FROM` names an image if all arguments keep their defaults.
 fn default_images(file: &Dockerfile, plan: &Plan, findings: &mut Findings) {
     let local = Platform::host();
-    let Ok(defaults) = GlobalScope::new(file, &SortedMap::new(), &local, &local) else { return };
+    let Ok(defaults) = GlobalScope::new(file, &BTreeMap::new(), &local, &local) else { return };
     for stage in &plan.stages {
         let Some(Instruction { kind: Kind::From(from), .. }) = file.instructions.get(stage.from) else { continue };
         if !from.image.text.contains('$') {

@@ -1,13 +1,13 @@
 //! Runs each check on the examples of its reference page: the bad ones cause a warning, the good ones do not.
 
-use hoist_toolbox::SortedMap;
+use std::collections::BTreeMap;
 
 use super::{super::*, *};
 
 fn findings(source: &str, ignore: &str) -> Vec<String> {
     let file = parse("Dockerfile", source.as_bytes()).unwrap();
     let local = Platform::host();
-    let global = GlobalScope::new(&file, &SortedMap::from([("TAG".into(), "1".into())]), &local, &local).unwrap();
+    let global = GlobalScope::new(&file, &BTreeMap::from([("TAG".into(), "1".into())]), &local, &local).unwrap();
     let plan = Plan::new(&file, &global, [], None).unwrap();
     let ignore = IgnoreFile::parse(".dockerignore", ignore).unwrap();
     let image_env = |image: &str| match image {

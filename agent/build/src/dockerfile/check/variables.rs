@@ -1,7 +1,5 @@
 //! Checks for variables that are used but not declared.
 
-use hoist_toolbox::Collect;
-
 use super::{super::words::near, super::*, CheckContext, Findings};
 
 pub(super) fn check(
@@ -90,13 +88,13 @@ fn words(kind: &Kind) -> Vec<&Word> {
             Source::Path(word) => Some(word),
             Source::Heredoc(_) => None,
         });
-        sources.chain([&transfer.destination]).chain(&transfer.chown).chain(&transfer.chmod).collect_vec()
+        sources.chain([&transfer.destination]).chain(&transfer.chown).chain(&transfer.chmod).collect()
     }
     match kind {
-        Kind::Env(pairs) | Kind::Label(pairs) => pairs.iter().flat_map(|pair| [&pair.name, &pair.value]).collect_vec(),
+        Kind::Env(pairs) | Kind::Label(pairs) => pairs.iter().flat_map(|pair| [&pair.name, &pair.value]).collect(),
         Kind::Copy(copy) => transfer(&copy.transfer),
         Kind::Add(add) => transfer(&add.transfer),
-        Kind::Expose(words) | Kind::Volume(words) => words.iter().collect_vec(),
+        Kind::Expose(words) | Kind::Volume(words) => words.iter().collect(),
         Kind::User(word) | Kind::Workdir(word) | Kind::Stopsignal(word) => vec![word],
         _ => Vec::new(),
     }

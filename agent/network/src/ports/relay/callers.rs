@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hoist_toolbox::task::InSet;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -69,7 +68,7 @@ pub(super) async fn carry(port: Arc<UdpSocket>, mut target: watch::Receiver<Sock
             Ok(socket) => {
                 let _ = socket.send(datagram).await;
                 let (socket, used) = (Arc::new(socket), Arc::new(AtomicBool::new(false)));
-                answers.start(answer(port.clone(), caller, socket.clone(), used.clone()));
+                answers.spawn(answer(port.clone(), caller, socket.clone(), used.clone()));
                 known.insert(caller, Conversation { socket, used });
             }
             Err(error) => tracing::debug!(%error, %to, "cannot forward a datagram"),

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use hoist_toolbox::task::InSet;
 use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn6, recvmsg, sendmsg, setsockopt, sockopt,
 };
@@ -146,7 +145,7 @@ pub(super) async fn carry(incoming: Arc<Incoming>, mut target: watch::Receiver<S
                     Ok(socket) => {
                         let _ = socket.send(&datagram).await;
                         let (socket, used) = (Arc::new(socket), Arc::new(AtomicBool::new(false)));
-                        answers.start(answer(incoming.clone(), caller, socket.clone(), used.clone()));
+                        answers.spawn(answer(incoming.clone(), caller, socket.clone(), used.clone()));
                         conversations.insert(caller, Conversation { socket, used });
                     }
                     Err(error) => tracing::debug!(%error, %to, "cannot forward a datagram"),

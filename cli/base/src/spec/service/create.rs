@@ -2,7 +2,6 @@
 
 use hoist_args::service::CreateArgs;
 use hoist_docker::dto::{Empty, service as dto};
-use hoist_toolbox::Collect;
 
 use super::{super::resources::ulimit, Files, parse, shared};
 use crate::spec::{SpecError, Surroundings, env, key_values, mount};
@@ -25,7 +24,7 @@ pub fn create(args: &CreateArgs, files: &Files, around: &Surroundings) -> Result
         return Err(SpecError::conflict("replicas-max-per-node", "it requires --mode replicated or replicated-job"));
     }
     let all = |flag, texts: &[String], parse: fn(&'static str, &str) -> Result<_, SpecError>| {
-        texts.iter().map(|text| parse(flag, text)).try_collect_vec()
+        texts.iter().map(|text| parse(flag, text)).collect::<Result<Vec<_>, _>>()
     };
     let dns = dto::DnsConfig {
         nameservers: args.dns.clone(),
@@ -38,16 +37,17 @@ pub fn create(args: &CreateArgs, files: &Files, around: &Surroundings) -> Result
         labels: key_values("container-label", &args.container_labels, '=')?,
         env: env::variables(&args.env, &args.env_files, around)?,
         groups: args.group.clone(),
-        mounts: args.mount.iter().map(|text| mount::parse(text, around)).try_collect_vec()?,
-        hosts: args.host.iter().map(|text| parse::host("host", text)).try_collect_vec()?,
+        mounts: args.mount.iter().map(|text| mount::parse(text, around)).collect::<Result<_, _>>()?,
+        hosts: args.host.iter().map(|text| parse::host("host", text)).collect::<Result<_, _>>()?,
         dns_config: Some(dns).filter(|dns| *dns != dto::DnsConfig::default()),
-        secrets: args.secret.iter().map(|text| files.secret("secret", text)).try_collect_vec()?,
-        configs: args.config.iter().map(|text| files.config("config", text)).try_collect_vec()?,
+        secrets: args.secret.iter().map(|text| files.secret("secret", text)).collect::<Result<_, _>>()?,
+        configs: args.config.iter().map(|text| files.config("config", text)).collect::<Result<_, _>>()?,
         sysctls: key_values("sysctl", &args.sysctl, '=')?,
-        ulimits: args.ulimit.iter().map(|text| ulimit("ulimit", text)).try_collect_vec()?,
+        ulimits: args.ulimit.iter().map(|text| ulimit("ulimit", text)).collect::<Result<_, _>>()?,
         ..dto::ContainerSpec::default()
     });
-    spec.task_template.networks = args.network.iter().map(|n| parse::network("network", n)).try_collect_vec()?;
+    spec.task_template.networks =
+        args.network.iter().map(|n| parse::network("network", n)).collect::<Result<_, _>>()?;
     spec.task_template.placement = Some(dto::Placement {
         constraints: args.constraint.clone(),
         preferences: all("placement-pref", &args.placement_pref, parse::preference)?,
@@ -55,7 +55,7 @@ pub fn create(args: &CreateArgs, files: &Files, around: &Surroundings) -> Result
     });
     let generic = args.generic_resource.iter().map(|text| parse::generic("generic-resource", text));
     spec.task_template.resources.get_or_insert_default().reservations.get_or_insert_default().generic_resources =
-        generic.try_collect_vec()?;
+        generic.collect::<Result<_, _>>()?;
     let mut ports = Vec::new();
     for text in &args.publish {
         ports.extend(parse::ports("publish", text)?);

@@ -1,7 +1,8 @@
 //! Looks up the ids of secrets and configs.
 
+use std::collections::BTreeMap;
+
 use hoist_docker::dto::service::{ConfigReference, SecretReference};
-use hoist_toolbox::SortedMap;
 
 use super::parse;
 use crate::spec::SpecError;
@@ -9,8 +10,8 @@ use crate::spec::SpecError;
 /// The existing secrets and configs, with the ids by name.
 #[derive(Debug, Clone, Default)]
 pub struct Files {
-    pub secrets: SortedMap<String, String>,
-    pub configs: SortedMap<String, String>,
+    pub secrets: BTreeMap<String, String>,
+    pub configs: BTreeMap<String, String>,
 }
 
 impl Files {
@@ -37,6 +38,6 @@ pub(super) fn is_called(name: &str, id: &str, given: &str) -> bool {
     name == given || id == given || (given.len() >= SHORT_ID && id.starts_with(given))
 }
 
-fn find<'a>(files: &'a SortedMap<String, String>, given: &str) -> Option<(&'a String, &'a String)> {
+fn find<'a>(files: &'a BTreeMap<String, String>, given: &str) -> Option<(&'a String, &'a String)> {
     files.get_key_value(given).or_else(|| files.iter().find(|(name, id)| is_called(name, id, given)))
 }

@@ -1,10 +1,11 @@
 //! Parses the values of individual flags.
 
+use std::collections::BTreeMap;
+
 use hoist_docker::dto::service::{
     DiscreteResource, FileTarget, GenericResource, NetworkTarget, PortConfig, Preference, Spread,
 };
 use hoist_proto::unit;
-use hoist_toolbox::{Collect, SortedMap};
 
 use crate::spec::SpecError;
 
@@ -26,9 +27,9 @@ pub fn cpus(flag: &'static str, text: &str) -> Result<i64, SpecError> {
 }
 
 /// Parses `key=value,…`. A single value without a key gets the key `""`.
-fn fields<'a>(flag: &'static str, text: &'a str) -> Result<SortedMap<String, &'a str>, SpecError> {
+fn fields<'a>(flag: &'static str, text: &'a str) -> Result<BTreeMap<String, &'a str>, SpecError> {
     if !text.contains('=') {
-        return Ok(SortedMap::from([(String::new(), text)]));
+        return Ok(BTreeMap::from([(String::new(), text)]));
     }
     text.split(',')
         .map(|field| match field.split_once('=') {
@@ -93,7 +94,7 @@ pub fn ports(flag: &'static str, text: &str) -> Result<Vec<PortConfig>, SpecErro
             published_port: published.next().unwrap_or(0),
             publish_mode: "ingress".to_owned(),
         })
-        .collect_vec())
+        .collect())
 }
 
 /// Parses `NAME` or `name=…,alias=…,driver-opt=…`.

@@ -2,7 +2,6 @@
 
 use hoist_args::service::UpdateArgs;
 use hoist_docker::dto::service::{self as dto, ContainerSpec, ServiceSpec};
-use hoist_toolbox::Collect;
 
 use super::{super::resources::ulimit, Files, files::is_called, parse, shared, words};
 use crate::spec::{SpecError, Surroundings, env, key_values, mount};
@@ -47,7 +46,7 @@ pub fn update(
 }
 
 fn parsed<T>(texts: &[String], parse: impl Fn(&String) -> Result<T, SpecError>) -> Result<Vec<T>, SpecError> {
-    texts.iter().map(parse).try_collect_vec()
+    texts.iter().map(parse).collect()
 }
 
 /// Removes the elements that a flag names, then adds new ones.

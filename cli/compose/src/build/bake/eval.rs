@@ -1,7 +1,10 @@
 //! Evaluates HCL expressions as HCL's specification defines them. Variables are evaluated when first needed, and files
 //! can define functions.
 
-use std::cell::{Cell, RefCell};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+};
 
 use hcl::{
     Expression, Template,
@@ -10,7 +13,6 @@ use hcl::{
     },
     template::{Directive, Element, Strip},
 };
-use hoist_toolbox::{Collect, SortedMap};
 use indexmap::IndexMap;
 use serde_json::{Map, Value};
 
@@ -45,14 +47,14 @@ pub enum Variable {
 pub struct Scope {
     pub variables: IndexMap<String, Variable>,
     pub functions: IndexMap<String, Function>,
-    known: RefCell<SortedMap<String, Value>>,
+    known: RefCell<BTreeMap<String, Value>>,
     /// Variables that are being evaluated.
     open: RefCell<Vec<String>>,
     depth: Cell<u32>,
 }
 
 /// Names that are defined only in a part of an expression.
-pub type Locals = SortedMap<String, Value>;
+pub type Locals = BTreeMap<String, Value>;
 
 impl Scope {
     pub fn new(variables: IndexMap<String, Variable>, functions: IndexMap<String, Function>) -> Self {
@@ -92,7 +94,7 @@ impl Scope {
             Expression::Number(number) => functions::number(number.as_f64().unwrap_or_default()),
             Expression::String(text) => Value::String(text.clone()),
             Expression::Array(items) => {
-                Value::Array(items.iter().map(|item| self.value(item, locals)).try_collect_vec()?)
+                Value::Array(items.iter().map(|item| self.value(item, locals)).collect::<Answer<_>>()?)
             }
             Expression::Object(object) => {
                 let mut map = Map::new();
@@ -198,7 +200,7 @@ impl Scope {
                     one => vec![one],
                 };
                 let each = all.into_iter().map(|item| self.follow(item, rest, locals));
-                Ok(Value::Array(each.try_collect_vec()?))
+                Ok(Value::Array(each.collect::<Answer<_>>()?))
             }
             TraversalOperator::GetAttr(name) => self.follow(index(&value, &Value::from(name.as_str()))?, rest, locals),
             TraversalOperator::Index(key) => {
@@ -229,7 +231,8 @@ impl Scope {
             let works = call.args.first().is_some_and(|argument| self.value(argument, locals).is_ok());
             return Ok(Value::Bool(works));
         }
-        let mut arguments = call.args.iter().map(|argument| self.value(argument, locals)).try_collect_vec()?;
+        let mut arguments =
+            call.args.iter().map(|argument| self.value(argument, locals)).collect::<Answer<Vec<_>>>()?;
         if call.expand_final {
             match arguments.pop() {
                 Some(Value::Array(items)) => arguments.extend(items),
@@ -340,12 +343,8 @@ fn strip(element: &Element) -> Strip {
 /// Returns the keys and values of a list or an object.
 pub fn items(collection: &Value) -> Answer<Vec<(Value, Value)>> {
     match collection {
-        Value::Array(items) => {
-            Ok(items.iter().enumerate().map(|(at, item)| (Value::from(at), item.clone())).collect_vec())
-        }
-        Value::Object(map) => {
-            Ok(map.iter().map(|(key, value)| (Value::from(key.as_str()), value.clone())).collect_vec())
-        }
+        Value::Array(items) => Ok(items.iter().enumerate().map(|(at, item)| (Value::from(at), item.clone())).collect()),
+        Value::Object(map) => Ok(map.iter().map(|(key, value)| (Value::from(key.as_str()), value.clone())).collect()),
         other => Err(format!("{} is neither a list nor an object", shown(other))),
     }
 }

@@ -1,10 +1,13 @@
 //! Finds and reads bake files: the given ones, or those with the default names in this directory.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_compose::model::{Build, Project, Service};
-use hoist_toolbox::{Collect, SortedMap, json};
+use hoist_toolbox::json;
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
@@ -31,7 +34,7 @@ const USUAL: [&str; 8] = [
 /// # Errors
 /// Returns an error if a file does not exist or is invalid.
 pub fn load(cx: &Context, named: &[PathBuf], variables: &[String]) -> Result<Definitions, Failure> {
-    let usual = || USUAL.iter().map(PathBuf::from).filter(|path| path.is_file()).collect_vec();
+    let usual = || USUAL.iter().map(PathBuf::from).filter(|path| path.is_file()).collect::<Vec<_>>();
     let files = if named.is_empty() { usual() } else { named.to_vec() };
     if files.is_empty() {
         return Err(Failure::usage("no bake file found in this directory")
@@ -82,7 +85,7 @@ fn evaluate(
     if let Some(ready) = ready {
         written.ready(ready);
     }
-    let mut given = SortedMap::new();
+    let mut given = BTreeMap::new();
     for entry in variables {
         let pair = entry.split_once('=').filter(|(name, _)| !name.is_empty());
         let (name, value) =
@@ -163,8 +166,8 @@ fn target(project: &Project, service: &Service, build: &Build) -> Result<Target,
     let pairs = |pairs: Vec<(&str, &str)>| {
         pairs.into_iter().map(|(name, value)| (name.to_owned(), Value::from(value))).collect::<Map<_, _>>()
     };
-    set("labels", pairs(build.labels.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect_vec()).into())?;
-    set("extra-hosts", pairs(build.extra_hosts.pairs().collect_vec()).into())?;
+    set("labels", pairs(build.labels.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect()).into())?;
+    set("extra-hosts", pairs(build.extra_hosts.pairs().collect()).into())?;
     let contexts = build.additional_contexts.iter().map(|(name, place)| {
         let place = match place.strip_prefix("service:") {
             Some(other) => format!("target:{}", other.replace('.', "_")),
@@ -184,14 +187,11 @@ fn target(project: &Project, service: &Service, build: &Build) -> Result<Target,
     set("cache-from", json!(build.cache_from))?;
     set("cache-to", json!(build.cache_to))?;
     set("entitlements", json!(build.entitlements))?;
-    let ssh: Vec<String> = build
-        .ssh
-        .iter()
-        .map(|(id, path)| if path.is_empty() { id.clone() } else { format!("{id}={path}") })
-        .collect_vec();
+    let ssh: Vec<String> =
+        build.ssh.iter().map(|(id, path)| if path.is_empty() { id.clone() } else { format!("{id}={path}") }).collect();
     set("ssh", json!(ssh))?;
     let ulimits: Vec<String> =
-        build.ulimits.iter().map(|(name, limit)| format!("{name}={}:{}", limit.soft, limit.hard)).collect_vec();
+        build.ulimits.iter().map(|(name, limit)| format!("{name}={}:{}", limit.soft, limit.hard)).collect();
     set("ulimits", json!(ulimits))?;
     set("shm-size", build.shm_size.map_or(Value::Null, |size| json!(size.0)))?;
     if build.no_cache {

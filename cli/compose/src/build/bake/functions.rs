@@ -2,7 +2,6 @@
 
 use base64::Engine as _;
 use hoist_toolbox::json;
-use hoist_toolbox::{Collect, Order};
 use serde_json::{Map, Value, json};
 use sha2::Digest as _;
 
@@ -45,7 +44,7 @@ fn object(value: &Value) -> Answer<&Map<String, Value>> {
 }
 
 fn texts(values: &[Value]) -> Answer<Vec<String>> {
-    values.iter().map(text).try_collect_vec()
+    values.iter().map(text).collect()
 }
 
 /// Converts a value to an integer.
@@ -111,8 +110,8 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         "signum" => number(math1()?.partial_cmp(&0.0).map_or(0.0, |order| f64::from(order as i8))),
         "max" | "min" => {
             count(1, usize::MAX)?;
-            let mut values = arguments.iter().map(float).try_collect_vec()?;
-            values.order_by(f64::total_cmp);
+            let mut values = arguments.iter().map(float).collect::<Answer<Vec<_>>>()?;
+            values.sort_by(f64::total_cmp);
             number(if name == "max" { values[values.len() - 1] } else { values[0] })
         }
         "parseint" => {
@@ -156,7 +155,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         "strcontains" => two().map(|(text, part)| text.contains(&part).into())?,
         "substr" => {
             exactly(3)?;
-            let chars: Vec<char> = text(at(0))?.chars().collect_vec();
+            let chars: Vec<char> = text(at(0))?.chars().collect();
             let (offset, length) = (whole(at(1))?, whole(at(2))?);
             let all = i64::try_from(chars.len()).unwrap_or(i64::MAX);
             let from = if offset < 0 { all + offset } else { offset }.clamp(0, all);
@@ -175,13 +174,13 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
             let (pattern, subject) = two()?;
             let pattern = regex(&pattern)?;
             let found = pattern.captures_iter(&subject).map(|found| captured(&pattern, &found));
-            let found: Vec<Value> = found.collect_vec();
+            let found: Vec<Value> = found.collect();
             match name {
                 "regexall" => Value::Array(found),
                 _ => found.into_iter().next().ok_or_else(|| format!("{subject:?} does not match {pattern}"))?,
             }
         }
-        "split" => two().map(|(separator, text)| text.split(&separator).collect_vec().into())?,
+        "split" => two().map(|(separator, text)| text.split(&separator).collect::<Vec<_>>().into())?,
         "join" => {
             count(2, usize::MAX)?;
             let mut all = Vec::new();
@@ -196,7 +195,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
             text(at(1))?.replace('\n', &format!("\n{space}")).into()
         }
         "reverse" => match at(0) {
-            Value::Array(items) => items.iter().rev().cloned().collect_vec().into(),
+            Value::Array(items) => items.iter().rev().cloned().collect::<Vec<_>>().into(),
             _ => one()?.chars().rev().collect::<String>().into(),
         },
         "sanitize" => one()?
@@ -220,10 +219,10 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
                 one => Ok(one.clone()),
             };
             let line = |at: usize| {
-                let picked = arguments[1..].iter().map(|value| pick(value, at)).try_collect_vec()?;
+                let picked = arguments[1..].iter().map(|value| pick(value, at)).collect::<Answer<Vec<_>>>()?;
                 formatted(&pattern, &picked).map(Value::from)
             };
-            Value::Array((0..length).map(line).try_collect_vec()?)
+            Value::Array((0..length).map(line).collect::<Answer<_>>()?)
         }
         // Lists and objects.
         "length" => exactly(1).and_then(|()| match at(0) {
@@ -231,8 +230,8 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
             other => items(other).map(|items| items.len().into()),
         })?,
         "concat" => {
-            let all = arguments.iter().map(list).try_collect_vec()?;
-            all.into_iter().flatten().cloned().collect_vec().into()
+            let all = arguments.iter().map(list).collect::<Answer<Vec<_>>>()?;
+            all.into_iter().flatten().cloned().collect::<Vec<_>>().into()
         }
         "contains" => exactly(2).and_then(|()| Ok(list(at(0))?.iter().any(|item| equal(item, at(1))).into()))?,
         "coalesce" => {
@@ -246,7 +245,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         "compact" => {
             exactly(1)?;
             let full = |item: &&Value| !item.is_null() && item.as_str() != Some("");
-            list(at(0))?.iter().filter(full).cloned().collect_vec().into()
+            list(at(0))?.iter().filter(full).cloned().collect::<Vec<_>>().into()
         }
         "distinct" => exactly(1).and_then(|()| Ok(unique(list(at(0))?.iter().cloned()).into()))?,
         "chunklist" => {
@@ -255,7 +254,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
                 .ok()
                 .filter(|size| *size > 0)
                 .ok_or("the size must be greater than 0")?;
-            list(at(0))?.chunks(size).map(|chunk| Value::from(chunk.to_vec())).collect_vec().into()
+            list(at(0))?.chunks(size).map(|chunk| Value::from(chunk.to_vec())).collect::<Vec<_>>().into()
         }
         "element" => {
             exactly(2)?;
@@ -285,9 +284,9 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
             out.into()
         }
         "keys" => exactly(1)
-            .and_then(|()| Ok(sorted(object(at(0))?).into_iter().map(|(k, _)| k.clone()).collect_vec().into()))?,
+            .and_then(|()| Ok(sorted(object(at(0))?).into_iter().map(|(k, _)| k.clone()).collect::<Vec<_>>().into()))?,
         "values" => exactly(1)
-            .and_then(|()| Ok(sorted(object(at(0))?).into_iter().map(|(_, v)| v.clone()).collect_vec().into()))?,
+            .and_then(|()| Ok(sorted(object(at(0))?).into_iter().map(|(_, v)| v.clone()).collect::<Vec<_>>().into()))?,
         "lookup" => {
             count(2, 3)?;
             let found = object(at(0))?.get(&text(at(1))?).cloned();
@@ -310,7 +309,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         }
         "range" => {
             count(1, 3)?;
-            let numbers = arguments.iter().map(float).try_collect_vec()?;
+            let numbers = arguments.iter().map(float).collect::<Answer<Vec<_>>>()?;
             let (start, end, step) = match numbers.as_slice() {
                 [end] => (0.0, *end, if *end < 0.0 { -1.0 } else { 1.0 }),
                 [start, end] => (*start, *end, if end < start { -1.0 } else { 1.0 }),
@@ -321,9 +320,9 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
             if step == 0.0 || count > 1024.0 {
                 return Err("the range has more than 1024 numbers".into());
             }
-            (0..count.max(0.0) as u32).map(|at| number(start + step * f64::from(at))).collect_vec().into()
+            (0..count.max(0.0) as u32).map(|at| number(start + step * f64::from(at))).collect::<Vec<_>>().into()
         }
-        "reverselist" => exactly(1).and_then(|()| Ok(list(at(0))?.iter().rev().cloned().collect_vec().into()))?,
+        "reverselist" => exactly(1).and_then(|()| Ok(list(at(0))?.iter().rev().cloned().collect::<Vec<_>>().into()))?,
         "slice" => {
             count(2, 3)?;
             let all = list(at(0))?;
@@ -337,11 +336,11 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         "sort" => {
             exactly(1)?;
             let mut all = texts(list(at(0))?)?;
-            all.order();
+            all.sort();
             all.into()
         }
         "setunion" => {
-            let all = arguments.iter().map(list).try_collect_vec()?;
+            let all = arguments.iter().map(list).collect::<Answer<Vec<_>>>()?;
             unique(all.into_iter().flatten().cloned()).into()
         }
         "setintersection" | "setsubtract" => {
@@ -372,8 +371,8 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
 
 /// Sorts an object by key, as HCL does.
 fn sorted(object: &Map<String, Value>) -> Vec<(&String, &Value)> {
-    let mut all = object.iter().collect_vec();
-    all.order_by_key(|(key, _)| *key);
+    let mut all: Vec<_> = object.iter().collect();
+    all.sort_by_key(|(key, _)| *key);
     all
 }
 
@@ -381,11 +380,11 @@ fn sorted(object: &Map<String, Value>) -> Vec<(&String, &Value)> {
 fn captured(pattern: &regex::Regex, found: &regex::Captures<'_>) -> Value {
     let part = |at: usize| found.get(at).map_or(Value::Null, |part| part.as_str().into());
     let names: Vec<(usize, &str)> =
-        pattern.capture_names().enumerate().filter_map(|(at, name)| Some((at, name?))).collect_vec();
+        pattern.capture_names().enumerate().filter_map(|(at, name)| Some((at, name?))).collect();
     match (names.is_empty(), found.len()) {
         (false, _) => names.into_iter().map(|(at, name)| (name.to_owned(), part(at))).collect::<Map<_, _>>().into(),
         (true, 1) => part(0),
-        (true, count) => Value::Array((1..count).map(part).collect_vec()),
+        (true, count) => Value::Array((1..count).map(part).collect()),
     }
 }
 

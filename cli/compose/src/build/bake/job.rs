@@ -1,10 +1,11 @@
 //! Converts a target to the flags of `hoist build`, so that both behave the same.
 
+use std::collections::BTreeMap;
+
 use clap::{Args as _, FromArgMatches as _};
 use hoist_args::build::{BakeArgs, BuildArgs};
 use hoist_build::BuildResult;
 use hoist_cli_base::failure::Failure;
-use hoist_toolbox::SortedMap;
 
 use super::{
     super::{Job, options},
@@ -18,7 +19,7 @@ use super::{
 pub fn job(
     name: &str,
     target: &Target,
-    built: &SortedMap<String, BuildResult>,
+    built: &BTreeMap<String, BuildResult>,
     flags: &BakeArgs,
     wanted: bool,
 ) -> Result<Job, Failure> {

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use hoist_args::build::{BakeArgs, BakeList, Progress};
 use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, failure::Failure};
 use hoist_compose::model::Project;
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
 use super::{How, Part, several};
@@ -43,7 +43,7 @@ pub async fn run(cx: &Context, args: BakeArgs) -> Outcome {
         Some(BakeList::Variables) => return list_variables(cx, &definitions),
         None => {}
     }
-    let mut overrides = args.set.iter().map(|entry| plan::Override::parse(entry)).try_collect_vec()?;
+    let mut overrides = args.set.iter().map(|entry| plan::Override::parse(entry)).collect::<Result<Vec<_>, _>>()?;
     let mut add = |key: &str, value: &str| overrides.push(plan::Override::all(key, value));
     if args.no_cache {
         add("no-cache", "true");
@@ -63,7 +63,7 @@ pub async fn run(cx: &Context, args: BakeArgs) -> Outcome {
     }
     let progress = if args.quiet { Progress::Quiet } else { args.progress };
     let parts: Vec<Part> =
-        plan.order.iter().map(|name| Part { name: name.clone(), needs: plan.targets[name].bases() }).collect_vec();
+        plan.order.iter().map(|name| Part { name: name.clone(), needs: plan.targets[name].bases() }).collect();
     let done = several(cx, ("Target", &parts), How { progress, check, at_once: usize::MAX }, |name, built| {
         job::job(name, &plan.targets[name], built, &args, plan.wanted.contains(name))
     })
@@ -95,7 +95,7 @@ pub fn file_of(project: &Project, services: &[String]) -> Result<String, Failure
     let mut written = read::Written::default();
     written.ready(files::targets(project)?);
     let definitions = written.evaluate(&|_| None)?;
-    let targets: Vec<String> = services.iter().map(|service| service.replace('.', "_")).collect_vec();
+    let targets: Vec<String> = services.iter().map(|service| service.replace('.', "_")).collect();
     Ok(json::to_string_pretty(&plan::Plan::new(&definitions, &targets, &[])?.shown())?)
 }
 

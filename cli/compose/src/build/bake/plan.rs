@@ -1,10 +1,10 @@
 //! Selects the targets to build, resolves inheritance and overrides, and determines the build order.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use hoist_build::dockerfile::IgnoreFile;
 use hoist_cli_base::failure::Failure;
-use hoist_toolbox::{Collect, SortedSet, suggest};
+use hoist_toolbox::suggest;
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
@@ -79,11 +79,11 @@ pub struct Plan {
     /// The targets by name, with inheritance resolved.
     pub targets: IndexMap<String, Target>,
     /// The requested targets. Others are only built as bases for these.
-    pub wanted: SortedSet<String>,
+    pub wanted: BTreeSet<String>,
     /// The build order: each target comes after those that it builds on.
     pub order: Vec<String>,
     /// The same names as in `order`.
-    ordered: SortedSet<String>,
+    ordered: BTreeSet<String>,
     groups: IndexMap<String, Vec<String>>,
 }
 
@@ -123,7 +123,7 @@ impl Plan {
                 plan.targets.insert(name.to_owned(), target);
                 Ok(bases)
             })?;
-            let new: Vec<String> = order.into_iter().filter(|name| plan.ordered.insert(name.clone())).collect_vec();
+            let new: Vec<String> = order.into_iter().filter(|name| plan.ordered.insert(name.clone())).collect();
             plan.order.extend(new);
             plan.wanted.insert(name);
         }
@@ -161,7 +161,7 @@ fn unknown(definitions: &Definitions, name: &str) -> Failure {
     let near = suggest::nearest(name, names.clone());
     let hint = match near.first() {
         Some(near) => format!("did you mean {near}?"),
-        None => format!("the file defines {}", names.collect_vec().join(", ")),
+        None => format!("the file defines {}", names.collect::<Vec<_>>().join(", ")),
     };
     Failure::usage(format!("there is no target or group {name:?}")).hint(hint)
 }
@@ -185,7 +185,7 @@ fn follow(
         match seen.get(&other) {
             Some(true) => {}
             Some(false) => {
-                let open: Vec<&str> = path.iter().map(|(name, _)| name.as_str()).collect_vec();
+                let open: Vec<&str> = path.iter().map(|(name, _)| name.as_str()).collect();
                 return Err(Failure::new(format!("{circle}: {} → {other}", open.join(" → "))));
             }
             None => {
@@ -221,7 +221,7 @@ fn members(definitions: &Definitions, name: &str, out: &mut Vec<String>) -> Resu
                 }
             }
             Some(_) => {
-                let open: Vec<&str> = path.iter().filter_map(|(group, _)| group.as_deref()).collect_vec();
+                let open: Vec<&str> = path.iter().filter_map(|(group, _)| group.as_deref()).collect();
                 return Err(Failure::new(format!(
                     "groups contain each other in a cycle: {} → {name}",
                     open.join(" → ")
@@ -260,7 +260,7 @@ fn whole(definitions: &Definitions, name: &str, wholes: &mut HashMap<String, Tar
 
 /// Applies the overrides from the command line.
 fn change(target: &mut Target, name: &str, overrides: &[Override]) -> Result<(), Failure> {
-    let mut replaced: SortedSet<&str> = SortedSet::new();
+    let mut replaced: BTreeSet<&str> = BTreeSet::new();
     for entry in overrides.iter().filter(|entry| entry.fits(name)) {
         let Override { key, sub, value, append, .. } = entry;
         if key == "push" || key == "load" {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use hcl::{Body, Expression, Structure, Template, expr::TemplateExpr};
 use hoist_cli_base::failure::Failure;
-use hoist_toolbox::{Collect, json};
+use hoist_toolbox::json;
 use indexmap::IndexMap;
 use serde_json::Value;
 
@@ -76,7 +76,7 @@ fn expression(value: Value) -> Expression {
             Expression::TemplateExpr(Box::new(TemplateExpr::QuotedString(text)))
         }
         Value::String(text) => Expression::String(text),
-        Value::Array(items) => Expression::Array(items.into_iter().map(expression).collect_vec()),
+        Value::Array(items) => Expression::Array(items.into_iter().map(expression).collect()),
         Value::Object(map) => Expression::Object(
             map.into_iter().map(|(key, value)| (hcl::expr::ObjectKey::from(key.as_str()), expression(value))).collect(),
         ),
@@ -133,7 +133,7 @@ impl Written {
 
     /// Adds targets that need no evaluation.
     pub fn ready(&mut self, targets: IndexMap<String, Target>) {
-        self.ready_groups.insert("default".into(), targets.keys().cloned().collect_vec());
+        self.ready_groups.insert("default".into(), targets.keys().cloned().collect());
         for (name, target) in targets {
             let whole = match self.ready.get(&name) {
                 Some(below) => below.under(&target),
@@ -218,7 +218,8 @@ impl Written {
                 }
                 let Some(expression) = block.attributes.get("targets") else { continue };
                 let value = scope.value(expression, &Locals::new()).map_err(wrong(format!("group {name:?}")))?;
-                let listed = items(&value).and_then(|items| items.iter().map(|(_, item)| text(item)).try_collect_vec());
+                let listed = items(&value)
+                    .and_then(|items| items.iter().map(|(_, item)| text(item)).collect::<Result<Vec<_>, _>>());
                 members.extend(listed.map_err(wrong(format!("group {name:?}")))?);
             }
             found.groups.insert(name.clone(), members);
@@ -273,7 +274,7 @@ fn function(block: &Block) -> Result<Function, String> {
         other => Err(format!("{other} is not a valid parameter name")),
     };
     let params = match block.attributes.get("params") {
-        Some(Expression::Array(items)) => items.iter().map(name).try_collect_vec()?,
+        Some(Expression::Array(items)) => items.iter().map(name).collect::<Result<_, _>>()?,
         None => Vec::new(),
         Some(_) => return Err("params must be a list of names".into()),
     };
@@ -356,9 +357,9 @@ fn combinations(matrix: &Value) -> Result<Vec<Locals>, String> {
                 locals.insert(name.clone(), value.clone());
                 locals
             };
-            values.iter().map(add).collect_vec()
+            values.iter().map(add).collect::<Vec<_>>()
         };
-        all = all.iter().flat_map(with).collect_vec();
+        all = all.iter().flat_map(with).collect();
         if all.len() > 10_000 {
             return Err("the matrix has more than 10,000 combinations".into());
         }

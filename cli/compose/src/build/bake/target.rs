@@ -1,7 +1,7 @@
 //! Targets and their attributes.
 
 use hoist_cli_base::failure::Failure;
-use hoist_toolbox::{Collect, suggest};
+use hoist_toolbox::suggest;
 use indexmap::IndexMap;
 use serde_json::Value;
 
@@ -120,7 +120,7 @@ impl Target {
             match (kind, whole.attributes.get_mut(name), value) {
                 (Kind::Map, Some(Value::Object(below)), Value::Object(above)) => below.extend(above.clone()),
                 (Kind::Growing, Some(Value::Array(below)), Value::Array(above)) => {
-                    let new: Vec<Value> = above.iter().filter(|item| !below.contains(item)).cloned().collect_vec();
+                    let new: Vec<Value> = above.iter().filter(|item| !below.contains(item)).cloned().collect();
                     below.extend(new);
                 }
                 _ => drop(whole.attributes.insert(name.clone(), value.clone())),
@@ -132,7 +132,7 @@ impl Target {
     /// Returns a list attribute.
     pub fn list(&self, name: &str) -> Vec<String> {
         let items = self.attributes.get(name).and_then(Value::as_array);
-        items.into_iter().flatten().filter_map(entry).collect_vec()
+        items.into_iter().flatten().filter_map(entry).collect()
     }
 
     pub fn text(&self, name: &str) -> Option<String> {
@@ -142,7 +142,7 @@ impl Target {
     /// Returns the targets that this one builds on.
     pub fn bases(&self) -> Vec<String> {
         let places = self.pairs("contexts").into_iter().filter_map(|(_, place)| place);
-        places.filter_map(|place| place.strip_prefix("target:").map(str::to_owned)).collect_vec()
+        places.filter_map(|place| place.strip_prefix("target:").map(str::to_owned)).collect()
     }
 
     pub fn flag(&self, name: &str) -> bool {
@@ -152,7 +152,7 @@ impl Target {
     /// Returns the pairs of a map attribute, with `None` for null.
     pub fn pairs(&self, name: &str) -> Vec<(String, Option<String>)> {
         let map = self.attributes.get(name).and_then(Value::as_object);
-        map.into_iter().flatten().map(|(key, value)| (key.clone(), super::eval::text(value).ok())).collect_vec()
+        map.into_iter().flatten().map(|(key, value)| (key.clone(), super::eval::text(value).ok())).collect()
     }
 }
 
@@ -161,7 +161,7 @@ fn entry(value: &Value) -> Option<String> {
     match value {
         Value::Object(map) => {
             let parts = map.iter().filter_map(|(key, value)| Some(format!("{key}={}", super::eval::text(value).ok()?)));
-            Some(parts.collect_vec().join(","))
+            Some(parts.collect::<Vec<_>>().join(","))
         }
         other => super::eval::text(other).ok().filter(|text| !text.is_empty()),
     }

@@ -1,10 +1,12 @@
 //! `hoist buildx imagetools create`
 
+use std::collections::BTreeMap;
+
 use hoist_args::build::ImagetoolsCreateArgs;
 use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
 use hoist_cli_engine::manifest::{failed, indented};
 use hoist_image::{AnyManifest, Descriptor, Digest, Index, Platform, Reference, RemoteManifest, media_type};
-use hoist_toolbox::{Collect, SortedMap, json};
+use hoist_toolbox::json;
 use serde_json::json;
 
 use super::{Registries, inspect::is_note, name, parts};
@@ -23,7 +25,7 @@ pub struct Plan {
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: ImagetoolsCreateArgs) -> Outcome {
     builders::check(&args.builder)?;
-    let tags = args.tags.iter().map(|tag| name(tag)).try_collect_vec()?;
+    let tags = args.tags.iter().map(|tag| name(tag)).collect::<Result<Vec<_>, _>>()?;
     if tags.is_empty() && (!args.dry_run || args.append) {
         return Err(Failure::usage("name the new image with -t NAME"));
     }
@@ -53,7 +55,7 @@ pub async fn run(cx: &Context, args: ImagetoolsCreateArgs) -> Outcome {
         .platforms
         .iter()
         .map(|text| text.parse::<Platform>().map_err(|error| Failure::usage(error.to_string())))
-        .try_collect_vec()?;
+        .collect::<Result<Vec<_>, _>>()?;
     let plan = combine(found, &platforms, annotations, args.prefer_index)?;
     if args.dry_run {
         cx.printer.line(String::from_utf8_lossy(&plan.bytes))?;
@@ -66,7 +68,7 @@ pub async fn run(cx: &Context, args: ImagetoolsCreateArgs) -> Outcome {
     }
     if let Some(path) = &args.metadata_file {
         let descriptor = json!({ "mediaType": plan.media_type, "digest": digest, "size": plan.bytes.len() });
-        let names: Vec<String> = tags.iter().map(ToString::to_string).collect_vec();
+        let names: Vec<String> = tags.iter().map(ToString::to_string).collect();
         let known = json!({ "containerimage.descriptor": descriptor, "image.name": names.join(",") });
         fs_err::write(path, json::to_string_pretty(&known)?)?;
     }
@@ -85,8 +87,8 @@ fn named(text: &str, result: Option<&Reference>) -> Result<Reference, Failure> {
 }
 
 /// Parses `NAME=VALUE`, optionally with the prefix `index:`.
-fn annotations(entries: &[String]) -> Result<SortedMap<String, String>, Failure> {
-    let mut found = SortedMap::new();
+fn annotations(entries: &[String]) -> Result<BTreeMap<String, String>, Failure> {
+    let mut found = BTreeMap::new();
     for entry in entries {
         let (name, value) = entry.split_once('=').ok_or_else(|| {
             Failure::usage(format!("invalid value '{entry}' for '--annotation': expected NAME=VALUE"))
@@ -109,7 +111,7 @@ fn annotations(entries: &[String]) -> Result<SortedMap<String, String>, Failure>
 fn combine(
     found: Vec<(Reference, RemoteManifest)>,
     platforms: &[Platform],
-    annotations: SortedMap<String, String>,
+    annotations: BTreeMap<String, String>,
     prefer_index: bool,
 ) -> Result<Plan, Failure> {
     if let [(repository, one)] = found.as_slice()
@@ -117,7 +119,7 @@ fn combine(
         && annotations.is_empty()
         && (!prefer_index || matches!(one.content, AnyManifest::Index(_)))
     {
-        let parts = parts(one).into_iter().map(|part| (part, repository.clone())).collect_vec();
+        let parts = parts(one).into_iter().map(|part| (part, repository.clone())).collect();
         return Ok(Plan { media_type: one.descriptor.media_type.clone(), bytes: one.bytes.clone(), parts });
     }
     let mut all: Vec<(Descriptor, Reference)> = Vec::new();
@@ -134,7 +136,7 @@ fn combine(
                 && part.platform.as_ref().is_some_and(|one| platforms.iter().any(|wanted| wanted.suits(one).is_some()))
         };
         let kept: Vec<String> =
-            all.iter().filter(|(part, _)| fits(part)).map(|(part, _)| part.digest.to_string()).collect_vec();
+            all.iter().filter(|(part, _)| fits(part)).map(|(part, _)| part.digest.to_string()).collect();
         // Keep the attestations of the selected images.
         let about =
             |part: &Descriptor| part.annotations.get("vnd.docker.reference.digest").is_some_and(|d| kept.contains(d));
@@ -149,7 +151,7 @@ fn combine(
     let index = Index {
         schema_version: 2,
         media_type: Some(kind.to_owned()),
-        manifests: all.iter().map(|(part, _)| part.clone()).collect_vec(),
+        manifests: all.iter().map(|(part, _)| part.clone()).collect(),
         annotations,
     };
     Ok(Plan { media_type: kind.to_owned(), bytes: indented(&index, "  ")?.into_bytes(), parts: all })

@@ -5,11 +5,12 @@ mod inspect;
 
 pub use create::{Plan, send};
 
+use std::collections::BTreeMap;
+
 use hoist_args::build::ImagetoolsCommand;
 use hoist_cli_base::{Context, Outcome, failure::Failure};
 use hoist_cli_engine::manifest::{credentials, failed, name};
 use hoist_image::{AnyManifest, Credentials, Descriptor, Options, Reference, Remote, RemoteManifest};
-use hoist_toolbox::SortedMap;
 
 /// Runs an `imagetools` command.
 #[hoist_toolbox::boxed(local)]
@@ -23,13 +24,13 @@ pub async fn run(cx: &Context, command: ImagetoolsCommand) -> Outcome {
 /// A client for registries, with the user's credentials.
 pub struct Registries {
     pub remote: Remote,
-    auth: SortedMap<String, Option<Credentials>>,
+    auth: BTreeMap<String, Option<Credentials>>,
 }
 
 impl Registries {
     pub fn of<'r>(cx: &Context, names: impl Iterator<Item = &'r Reference>, insecure: bool) -> Result<Self, Failure> {
         let mut options = Options::default();
-        let mut auth = SortedMap::new();
+        let mut auth = BTreeMap::new();
         for name in names {
             if insecure {
                 options.insecure_registries.push(name.domain().to_owned());

@@ -1,13 +1,12 @@
 //! `sacctmgr` and `sshare`, only for programs that list the available accounts. These are Hoist's projects.
 
 use hoist_proto::spec::QueueSpec;
-use hoist_toolbox::Collect;
 
 use crate::{Context, Exit, Outcome, failure::Failure};
 
 /// `sacctmgr show user|account|association`: lists all accounts.
 pub async fn sacctmgr(cx: &Context, words: &[String]) -> Outcome {
-    let plain: Vec<&str> = words.iter().map(String::as_str).filter(|word| !word.starts_with('-')).collect_vec();
+    let plain: Vec<&str> = words.iter().map(String::as_str).filter(|word| !word.starts_with('-')).collect();
     match plain.as_slice() {
         ["show" | "list", what, ..] if ["user", "account", "assoc"].iter().any(|known| what.starts_with(known)) => {
             list(cx, "there are no accounts, so any name can be used").await

@@ -1,7 +1,5 @@
 //! Parses command lines like Slurm's commands: `-hu ann`, `--format=%i`, `-o %i`.
 
-use hoist_toolbox::Collect;
-
 use crate::failure::Failure;
 
 /// An option: its letter, which may be empty, its name, and whether it has a value.
@@ -24,7 +22,7 @@ impl Options {
         let mut words = words.iter();
         while let Some(word) = words.next() {
             let unknown = || {
-                let names: Vec<String> = known.iter().map(|(_, name, _)| format!("--{name}")).collect_vec();
+                let names: Vec<String> = known.iter().map(|(_, name, _)| format!("--{name}")).collect();
                 Failure::usage(format!("{program}: {word} is not supported"))
                     .hint(format!("supported options: {}", names.join(", ")))
             };
@@ -74,8 +72,8 @@ impl Options {
     /// Returns all values of an option, each of which may itself be a list.
     pub fn list(&self, name: &str) -> Option<Vec<String>> {
         let values: Vec<&String> =
-            self.given.iter().filter(|(given, _)| *given == name).map(|(_, value)| value).collect_vec();
-        let words = || values.iter().flat_map(|value| split(value)).collect_vec();
+            self.given.iter().filter(|(given, _)| *given == name).map(|(_, value)| value).collect();
+        let words = || values.iter().flat_map(|value| split(value)).collect();
         (!values.is_empty()).then(words)
     }
 }
@@ -91,7 +89,7 @@ pub fn split(list: &str) -> Vec<String> {
         depth += i32::from(c == '[') - i32::from(c == ']');
         c == ',' && depth == 0
     });
-    parts.map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect_vec()
+    parts.map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! `sacct`
 
 use hoist_proto::{clock::Timestamp, spec::Job};
-use hoist_toolbox::Collect;
 
 use super::{
     super::when::moment,
@@ -88,12 +87,12 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
     let between = options.value("delimiter").unwrap_or("|");
     let line = |value: &dyn Fn(&Column) -> String| {
         if parsable {
-            let cells: Vec<String> = columns.iter().map(value).collect_vec();
+            let cells: Vec<String> = columns.iter().map(value).collect();
             let end = if options.has("parsable") { between } else { "" };
             return format!("{}{end}\n", cells.join(between));
         }
         let cells: Vec<String> =
-            columns.iter().map(|column| table::line(std::slice::from_ref(column), value)).collect_vec();
+            columns.iter().map(|column| table::line(std::slice::from_ref(column), value)).collect();
         format!("{} \n", cells.join(" "))
     };
     if !options.has("noheader") {

@@ -1,7 +1,6 @@
 //! `scancel`
 
 use hoist_proto::spec::{Job, Task};
-use hoist_toolbox::Collect;
 
 use super::{
     super::path,
@@ -43,7 +42,7 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
             .hint("usage: scancel JOB..., or --me, --user, --name, --state"));
     }
     let mut jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").flag("me", options.has("me")).read().await?;
-    let ids: Vec<String> = options.rest.iter().flat_map(|word| super::getopt::split(word)).collect_vec();
+    let ids: Vec<String> = options.rest.iter().flat_map(|word| super::getopt::split(word)).collect();
     let mut exit = Exit::OK;
     for id in ids.iter().filter(|id| !jobs.iter().any(|job| is_called(job, id))) {
         cx.printer.failure(&Failure::new(format!("there is no job {id}")));

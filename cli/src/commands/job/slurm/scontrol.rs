@@ -5,7 +5,6 @@ use hoist_proto::{
     clock::Timestamp,
     spec::{Job, JobChange, QueueNode, QueueSpec},
 };
-use hoist_toolbox::Collect;
 
 use super::{
     super::{called, path, request::time_limit, sbatch, when::moment},
@@ -22,7 +21,7 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
     if let Some(flag) = words.iter().filter(is_flag).find(|flag| !known.contains(&flag.as_str())) {
         return Err(Failure::usage(format!("scontrol: {flag} is not supported")));
     }
-    let words: Vec<&str> = words.iter().filter(|word| !word.starts_with('-')).map(String::as_str).collect_vec();
+    let words: Vec<&str> = words.iter().filter(|word| !word.starts_with('-')).map(String::as_str).collect();
     let verb = words.first().copied().unwrap_or_default();
     let rest = words.get(1..).unwrap_or_default();
     match (verb, rest) {
@@ -123,7 +122,7 @@ pub fn command(job: &Job) -> String {
             // Show only the name of the script, without its directory.
             if at == 0 && from.is_some() { word.rsplit('/').next().unwrap_or(word) } else { word.as_str() }
         })
-        .collect_vec();
+        .collect();
     words.join(" ")
 }
 
@@ -136,9 +135,10 @@ pub fn submit_dir(job: &Job) -> String {
 
 /// Formats a record's pairs on several lines, or all on one.
 fn record(lines: &[Vec<(&str, String)>], one_line: bool) -> String {
-    let line =
-        |pairs: &Vec<(&str, String)>| pairs.iter().map(|(key, value)| format!("{key}={value}")).collect_vec().join(" ");
-    let lines: Vec<String> = lines.iter().map(line).collect_vec();
+    let line = |pairs: &Vec<(&str, String)>| {
+        pairs.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
+    };
+    let lines: Vec<String> = lines.iter().map(line).collect();
     if one_line { lines.join(" ") + "\n" } else { lines.join("\n   ") + "\n\n" }
 }
 
@@ -221,7 +221,7 @@ async fn show_nodes(cx: &Context, names: &[&str], one_line: bool) -> Outcome {
             (false, true, _) => "IDLE+DRAIN",
             (false, false, _) => "DOWN",
         };
-        let devices: Vec<String> = node.devices.iter().map(|(kind, count)| format!("{kind}:{count}")).collect_vec();
+        let devices: Vec<String> = node.devices.iter().map(|(kind, count)| format!("{kind}:{count}")).collect();
         let lines = [
             vec![
                 ("NodeName", node.name.clone()),
@@ -243,7 +243,7 @@ async fn show_partitions(cx: &Context, names: &[&str], one_line: bool) -> Outcom
     let nodes: Vec<QueueNode> = cx.client.get("/hoist/v1/queue/nodes").read().await?;
     let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
     let mut partitions: Vec<(String, Option<u32>, Option<u32>)> =
-        rules.partitions.iter().map(|one| (one.name.clone(), one.default_time_hours, one.max_time_hours)).collect_vec();
+        rules.partitions.iter().map(|one| (one.name.clone(), one.default_time_hours, one.max_time_hours)).collect();
     if partitions.is_empty() {
         partitions.push(("default".into(), None, None));
     }
@@ -255,13 +255,13 @@ async fn show_partitions(cx: &Context, names: &[&str], one_line: bool) -> Outcom
     let shown =
         partitions.iter().enumerate().filter(|(_, (name, ..))| names.is_empty() || names.contains(&name.as_str()));
     let text = shown.map(|(place, (name, usual, most))| {
-        let members: Vec<&QueueNode> = nodes.iter().filter(|node| node.partitions.contains(name)).collect_vec();
+        let members: Vec<&QueueNode> = nodes.iter().filter(|node| node.partitions.contains(name)).collect();
         let cpus: u64 = members.iter().map(|node| node.nano_cpus / 1_000_000_000).sum();
         let lines = [
             vec![("PartitionName", name.clone())],
             vec![("Default", if place == 0 { "YES" } else { "NO" }.to_owned()), ("State", "UP".to_owned())],
             vec![("DefaultTime", hours(*usual, "NONE")), ("MaxTime", hours(*most, "UNLIMITED"))],
-            vec![("Nodes", members.iter().map(|node| node.name.as_str()).collect_vec().join(","))],
+            vec![("Nodes", members.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(","))],
             vec![("TotalCPUs", cpus.to_string()), ("TotalNodes", members.len().to_string())],
         ];
         record(&lines, one_line)

@@ -1,7 +1,6 @@
 //! `sinfo`
 
 use hoist_proto::spec::{PartitionSpec, QueueNode, QueueSpec};
-use hoist_toolbox::{Collect, Order};
 
 use super::{
     super::{ls::ranges, sbatch::hosts},
@@ -105,7 +104,7 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
         nodes.retain(|node| !node.ready && (!node.drained || !options.has("dead")));
     }
     if let Some(names) = options.list("nodes") {
-        let names: Vec<String> = names.iter().filter_map(|list| hosts(list)).flatten().collect_vec();
+        let names: Vec<String> = names.iter().filter_map(|list| hosts(list)).flatten().collect();
         nodes.retain(|node| names.contains(&node.name));
     }
     let columns = match (options.value("Format"), options.value("format")) {
@@ -130,8 +129,7 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
         if partitions.as_ref().is_some_and(|names| !names.contains(&partition.name)) {
             continue;
         }
-        let members: Vec<&QueueNode> =
-            nodes.iter().filter(|node| node.partitions.contains(&partition.name)).collect_vec();
+        let members: Vec<&QueueNode> = nodes.iter().filter(|node| node.partitions.contains(&partition.name)).collect();
         let mut groups: Vec<Group<'_>> = Vec::new();
         for node in members {
             let same = |group: &&mut Group<'_>| {
@@ -169,7 +167,7 @@ fn value(group: &Group<'_>, field: &str) -> String {
         "nodes" => group.nodes.len().to_string(),
         "statecompact" => state(node).1.to_owned(),
         "statelong" => state(node).0.to_owned(),
-        "nodelist" | "nodehost" => folded(&group.nodes.iter().map(|node| node.name.as_str()).collect_vec()),
+        "nodelist" | "nodehost" => folded(&group.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
         "cpus" => cpus(node.nano_cpus).to_string(),
         "cpusstate" => {
             let (taken, all) = (cpus(node.taken_nano_cpus), cpus(node.nano_cpus));
@@ -179,7 +177,7 @@ fn value(group: &Group<'_>, field: &str) -> String {
         }
         "memory" => (node.memory >> 20).to_string(),
         "freemem" => (node.memory.saturating_sub(node.taken_memory) >> 20).to_string(),
-        "gres" => match node.devices.iter().map(|(kind, count)| format!("{kind}:{count}")).collect_vec() {
+        "gres" => match node.devices.iter().map(|(kind, count)| format!("{kind}:{count}")).collect::<Vec<_>>() {
             none if none.is_empty() => "(null)".to_owned(),
             devices => devices.join(","),
         },
@@ -215,18 +213,18 @@ fn folded(names: &[&str]) -> String {
             ((stem, Some(number)), Some((last, numbers))) if stem == *last && !numbers.is_empty() => {
                 numbers.push(number)
             }
-            ((stem, number), _) => groups.push((stem, number.into_iter().collect_vec())),
+            ((stem, number), _) => groups.push((stem, number.into_iter().collect())),
         }
     }
     let text = groups.into_iter().map(|(stem, mut numbers)| {
-        numbers.order();
+        numbers.sort();
         match numbers.as_slice() {
             [] => stem,
             [one] => format!("{stem}{one}"),
             several => format!("{stem}[{}]", ranges(several)),
         }
     });
-    text.collect_vec().join(",")
+    text.collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

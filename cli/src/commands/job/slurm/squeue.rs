@@ -4,7 +4,6 @@ use hoist_proto::{
     clock::Timestamp,
     spec::{Job, JobState},
 };
-use hoist_toolbox::Collect;
 
 use super::{
     super::{ls::ranges, sbatch::hosts, when::local},
@@ -122,7 +121,8 @@ async fn list(cx: &Context, options: &Options) -> Outcome {
     retain(&mut jobs, options)?;
     let now = Timestamp::now();
     if options.has("json") {
-        let jobs = jobs.iter().map(|job| json::job(Entry { job, waiting: None, now })).try_collect_vec()?;
+        let jobs =
+            jobs.iter().map(|job| json::job(Entry { job, waiting: None, now })).collect::<Result<Vec<_>, _>>()?;
         cx.printer.line(hoist_toolbox::json::to_string_pretty(&serde_json::json!({ "jobs": jobs }))?)?;
         return Ok(Exit::OK);
     }
@@ -211,9 +211,9 @@ pub fn grouped(jobs: &[Job], each: bool) -> Vec<(&Job, Option<String>)> {
     let mut entries: Vec<(&Job, Option<String>)> = Vec::new();
     for same in jobs.chunk_by(|one, next| one.number == next.number) {
         let waits = |job: &&Job| !each && job.array.is_some() && job.status.state == JobState::Pending;
-        let waiting: Vec<&Job> = same.iter().filter(waits).collect_vec();
+        let waiting: Vec<&Job> = same.iter().filter(waits).collect();
         if let Some(first) = waiting.first() {
-            let indices: Vec<u32> = waiting.iter().filter_map(|job| Some(job.array?.index)).collect_vec();
+            let indices: Vec<u32> = waiting.iter().filter_map(|job| Some(job.array?.index)).collect();
             let at_once = first.array.map(|array| array.at_once).filter(|count| *count > 0);
             let at_once = at_once.map(|count| format!("%{count}")).unwrap_or_default();
             entries.push((first, Some(ranges(&indices) + &at_once)));

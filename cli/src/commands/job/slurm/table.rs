@@ -1,7 +1,5 @@
 //! Parses and fills columns in Slurm's two formats: `%.18i %9P` and `JobID%20,State`.
 
-use hoist_toolbox::Collect;
-
 use crate::failure::Failure;
 
 /// A column, or the text between two columns.
@@ -68,7 +66,7 @@ pub fn names(format: &str, mark: char, usual: usize) -> Vec<Column> {
         let width = width.trim_start_matches(['-', '.']).parse().unwrap_or(usual);
         Column { field: field.to_owned(), heading: field.to_owned(), width, right }
     };
-    names.map(column).collect_vec()
+    names.map(column).collect()
 }
 
 /// Formats a line, with each value truncated or padded to the width of its column.

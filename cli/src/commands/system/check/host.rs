@@ -5,7 +5,7 @@ use std::{
     process::Command,
 };
 
-use hoist_toolbox::{Collect, kernel};
+use hoist_toolbox::kernel;
 
 use super::Finding;
 
@@ -57,7 +57,7 @@ impl Machine {
             return Finding::note(PART, "version 1, which Hoist supports but current distributions no longer do");
         }
         let missing: Vec<&str> =
-            CONTROLLERS.into_iter().filter(|name| !there.split_whitespace().any(|there| there == *name)).collect_vec();
+            CONTROLLERS.into_iter().filter(|name| !there.split_whitespace().any(|there| there == *name)).collect();
         match missing.as_slice() {
             [] => Finding::good(PART, "version 2, with all controllers"),
             ["memory"] => Finding::problem(
@@ -147,7 +147,7 @@ impl Machine {
         let told = |name: &str| {
             format!("{name} is also running; it has its own images, and cannot use the same ports as Hoist")
         };
-        let found = there.map(|(name, _)| Finding::note("engines", told(name))).collect_vec();
+        let found: Vec<_> = there.map(|(name, _)| Finding::note("engines", told(name))).collect();
         if found.is_empty() { vec![Finding::good("engines", "no other engine is running")] } else { found }
     }
 }

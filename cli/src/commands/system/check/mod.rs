@@ -6,7 +6,6 @@ mod storage;
 use std::{net::TcpListener, path::Path};
 
 use hoist_docker::dto::system::Info;
-use hoist_toolbox::Collect;
 use host::Machine;
 
 use crate::{
@@ -112,7 +111,7 @@ fn firewall(runs: bool, warnings: Vec<String>) -> Vec<Finding> {
         Some((told, remedy)) => Finding::problem("firewall", told, remedy),
         None => Finding { state: State::Problem, ..Finding::good("firewall", warning) },
     };
-    warnings.into_iter().map(split).collect_vec()
+    warnings.into_iter().map(split).collect()
 }
 
 fn cluster_port(info: Option<&Info>) -> Finding {
