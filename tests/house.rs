@@ -346,7 +346,7 @@ const OWN_FILES: &[&str] = &[
 fn the_command_line_reads_the_api_s_own_types() {
     let mut readers = places_of(|line| line.trim_start().starts_with("#[derive(") && line.contains("Deserialize"));
     readers.retain(|file| file.starts_with("cli/") && !OWN_FILES.iter().any(|own| file.starts_with(own)));
-    assert!(readers.is_empty(), "types of answers belong in docker/src/dto: {readers:?}");
+    assert!(readers.is_empty(), "types of answers belong in api/types/src/dto: {readers:?}");
 }
 
 /// The page that introduces newcomers to the code must name existing files.
