@@ -1,4 +1,4 @@
-//! Checks that no input makes the loader panic, hang or run out of memory. The program's `tests/fuzz.rs` and cargo-fuzz
+//! Checks that no input makes the loader panic, hang or run out of memory. The program's `tests/repository/fuzz.rs` and cargo-fuzz
 //! try modified versions of complete files.
 
 #![allow(clippy::unwrap_used, reason = "a test that panics says where")]

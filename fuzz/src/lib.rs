@@ -1,7 +1,7 @@
 //! What Hoist reads that others wrote, as functions from bytes: none of them panics, hangs, takes memory without bound,
 //! or lets an archive write outside of its place, whatever the bytes are.
 //!
-//! cargo-fuzz runs them for hours with coverage as its guide, `tests/fuzz.rs` for seconds in the suite; the seeds are
+//! cargo-fuzz runs them for hours with coverage as its guide, `tests/repository/fuzz.rs` for seconds in the suite; the seeds are
 //! the same, `seeds/<name>/`.
 
 mod archives;

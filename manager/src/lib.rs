@@ -12,7 +12,7 @@
 //!   `protocol_version` is the version that they use while some of them run an older program.
 //! - [`ca`] lets nodes in and issues their certificates.
 //!
-//! It runs no containers and pulls no images: the agents do. `tests/rooms/manager.rs` has the table of who uses whom.
+//! It runs no containers and pulls no images: the agents do. `tests/repository/modules/manager.rs` has the table of who uses whom.
 #![forbid(unsafe_code)]
 
 mod allocator;

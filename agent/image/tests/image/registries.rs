@@ -1,0 +1,427 @@
+//! Pulls from and pushes to registries that are slow, busy, forgetful, closed or odd, as real ones can be.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hoist_image::{
+    CommitOptions, Credentials, Digest, Error, Image, Options, Phase, Progress, Proxies, PullEvent, PullOptions,
+    PushOptions, Reference, RetryPolicy, media_type,
+};
+use serde_json::{Value, json};
+
+use crate::support::{
+    self, Registry, Store, Wishes, noise,
+    odd::{Answer, Odd, Request, Switch, gzip},
+    publish,
+};
+
+/// Returns the usual options with much shorter pauses and time limits.
+fn quick() -> Options {
+    let retry = RetryPolicy {
+        first_pause: Duration::from_millis(20),
+        longest_pause: Duration::from_secs(2),
+        connect: Duration::from_secs(2),
+        answer: Duration::from_millis(500),
+        layer_answer: Duration::from_secs(20),
+        stalled: Duration::from_millis(300),
+        mirror_rest: Duration::from_secs(60),
+    };
+    Options { retry, ..Options::default() }
+}
+
+/// The reported progress.
+#[derive(Clone, Default)]
+struct Heard(Arc<Mutex<Vec<PullEvent>>>);
+
+impl Progress for Heard {
+    fn report(&self, event: PullEvent) {
+        self.0.lock().unwrap().push(event);
+    }
+}
+
+impl Heard {
+    fn phases(&self) -> Vec<Phase> {
+        let phase = |event: &PullEvent| if let PullEvent::Layer { phase, .. } = event { Some(*phase) } else { None };
+        self.0.lock().unwrap().iter().filter_map(phase).collect()
+    }
+
+    fn retried(&self) -> usize {
+        self.phases().iter().filter(|phase| matches!(phase, Phase::Retrying(_))).count()
+    }
+
+    fn said(&self, part: &str) -> bool {
+        let said = |event: &PullEvent| matches!(event, PullEvent::Status { message, .. } if message.contains(part));
+        self.0.lock().unwrap().iter().any(said)
+    }
+}
+
+struct Case {
+    odd: Odd,
+    store: Store,
+    heard: Heard,
+}
+
+impl Case {
+    async fn new(odd: Odd) -> Case {
+        Case { odd, store: Store::with(quick()).await, heard: Heard::default() }
+    }
+
+    async fn pull_with(&self, name: &Reference, options: PullOptions) -> Result<Image, Error> {
+        self.store.images.pull(name, options, Arc::new(self.heard.clone())).await
+    }
+
+    async fn pull(&self, path: &str) -> Result<Image, Error> {
+        self.pull_with(&self.odd.name(path), PullOptions::default()).await
+    }
+
+    /// Gives a local image another name, and pushes it.
+    async fn push_as(&self, image: &Image, path: &str) -> Result<Digest, Error> {
+        self.push_to(&self.odd, image, path).await
+    }
+
+    async fn push_to(&self, odd: &Odd, image: &Image, path: &str) -> Result<Digest, Error> {
+        let name = odd.name(path);
+        self.store.images.tag(&image.id.to_string(), &name).await.unwrap();
+        let pushed = self.store.images.push(&name, PushOptions::default(), Arc::new(self.heard.clone())).await;
+        pushed.map(|pushed| pushed.digest)
+    }
+}
+
+/// Returns this answer to the first requests of a kind.
+fn first(
+    times: usize,
+    method: &'static str,
+    part: impl Into<String>,
+    answer: Answer,
+) -> impl FnMut(&Request) -> Option<Answer> {
+    let (mut left, part) = (times, part.into());
+    move |request| {
+        if left == 0 || !request.is(method, &part) {
+            return None;
+        }
+        left -= 1;
+        Some(answer.clone())
+    }
+}
+
+fn no_change(_: &mut Value, _: &mut Value) {}
+
+/// Returns the blob of a layer with this data.
+fn layer(data: &[u8]) -> Vec<u8> {
+    gzip(&support::tree(&[("data", data)]))
+}
+
+fn blob(data: &[u8]) -> Digest {
+    Digest::of(&layer(data))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_push_takes_layers_from_other_repositories_with_one_token() {
+    let case = Case::new(Odd::start().with_tokens()).await;
+    case.odd.image("library/base:1", &[&noise(0, 10_000), &noise(1, 10_000)], no_change);
+    let base = case.pull("library/base:1").await.unwrap();
+    case.odd.requests();
+    case.push_as(&base, "me/base:1").await.unwrap();
+    let requests = case.odd.requests();
+    assert_eq!(requests.iter().filter(|r| r.path == "/token").count(), 1, "{requests:#?}");
+    assert_eq!(requests.iter().filter(|r| r.is("PUT", "/blobs/")).count(), 0, "{requests:#?}");
+    assert_eq!(case.heard.phases().iter().filter(|phase| **phase == Phase::Mounted).count(), 2);
+
+    // Of an image that is based on it, only the new layer is sent.
+    case.store.images.prepare("box", &base.id).await.unwrap();
+    let snapshot = case.store.images.snapshot("box").await.unwrap();
+    fs_err::write(snapshot.upper.join("new"), "x").unwrap();
+    let built = case.store.images.commit("box", CommitOptions::default()).await.unwrap();
+    case.odd.requests();
+    case.push_as(&built, "me/built:1").await.unwrap();
+    let sent: Vec<usize> =
+        case.odd.requests().iter().filter(|r| r.is("PUT", "/blobs/")).map(|r| r.body.len()).collect();
+    assert!(sent.len() == 2 && sent.iter().all(|size| *size < 5000), "a layer and the configuration: {sent:?}");
+    assert!([0, 1].iter().all(|seed| case.odd.has("me/built", &blob(&noise(*seed, 10_000)))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mount_that_is_refused_is_an_upload() {
+    let case = Case::new(Odd::start().with_tokens()).await;
+    case.odd.image("library/base:1", &[&noise(0, 10_000)], no_change);
+    let base = case.pull("library/base:1").await.unwrap();
+    case.odd.close("library/base");
+    case.push_as(&base, "me/no-token:1").await.unwrap();
+    assert!(case.odd.has("me/no-token", &blob(&noise(0, 10_000))));
+    for status in [403, 404, 500] {
+        case.odd
+            .misbehave(move |r| (!r.query.is_empty() && r.method == "POST").then(|| Answer::error(status, "DENIED")));
+        let path = format!("me/refused-{status}");
+        case.push_as(&base, &format!("{path}:1")).await.unwrap();
+        assert!(case.odd.has(&path, &blob(&noise(0, 10_000))));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credentials_stay_at_their_registry() {
+    let storage = Odd::start();
+    let case = Case::new(Odd::start().with_tokens()).await;
+    case.odd.image("a:1", &[&noise(0, 10_000)], no_change);
+    let image = case.pull("a:1").await.unwrap();
+    let elsewhere = format!("http://{}/v2/x/blobs/uploads/1?signature=s", storage.address());
+    case.odd.close("a");
+    case.odd.misbehave(first(1, "POST", "/b/", Answer::new(202).with("Location", elsewhere)));
+    case.push_as(&image, "b:1").await.unwrap();
+    let sent = storage.requests();
+    assert!(sent.len() == 1 && sent[0].is("PUT", "uploads/1"), "{sent:?}");
+    assert_eq!(sent[0].header("authorization"), "");
+    assert!(sent[0].query.contains(&("signature".into(), "s".into())), "{sent:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_is_not_always_the_logins_fault() {
+    let case = Case::new(Odd::start().with_tokens()).await;
+    case.odd.image("mine:1", &[b"1"], no_change);
+    let image = case.pull("mine:1").await.unwrap();
+    case.odd.close("theirs");
+    let login = Credentials { username: "me".into(), password: "right".into(), ..Credentials::default() };
+    let name = case.odd.name("theirs:1");
+    let with_login =
+        case.pull_with(&name, PullOptions { auth: Some(login.clone()), ..Default::default() }).await.unwrap_err();
+    assert!(matches!(with_login, Error::NotAtRegistry { logged_in: true, .. }), "{with_login}");
+    let without = case.pull("theirs:1").await.unwrap_err();
+    assert!(without.to_string().ends_with("or it requires a login"), "{without}");
+    case.store.images.tag(&image.id.to_string(), &name).await.unwrap();
+    let push = PushOptions { auth: Some(login.clone()), ..Default::default() };
+    let refused = case.store.images.push(&name, push, Arc::new(())).await.unwrap_err();
+    assert!(matches!(refused, Error::Denied { .. }), "{refused:?}");
+    assert!(refused.to_string().contains("your login does not give access to it"), "{refused}");
+
+    // This server issues refresh tokens at a login.
+    let kept = case.store.images.check_login(&case.odd.address(), login).await.unwrap();
+    assert_eq!(kept.as_deref(), Some("to be kept"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outages_are_waited_for_and_reported() {
+    let case = Case::new(Odd::start()).await;
+    case.odd.image("a:1", &[&noise(0, 10_000)], no_change);
+    for (path, times, answer) in [
+        ("/manifests/", 3, Answer::error(503, "UNAVAILABLE")),
+        ("/blobs/", 1, Answer::error(429, "TOOMANYREQUESTS").with("Retry-After", "1")),
+    ] {
+        case.odd.misbehave(first(times, "GET", path, answer));
+        let before = case.heard.retried();
+        case.pull("a:1").await.unwrap();
+        assert_eq!(case.heard.retried(), before + times, "{path}: {:?}", case.heard.phases());
+        case.store.images.remove(&case.odd.name("a:1").familiar(), Default::default()).await.unwrap();
+    }
+    assert!(case.heard.phases().contains(&Phase::Retrying(1)));
+    let image = case.pull("a:1").await.unwrap();
+    for (method, part, answer) in [
+        ("POST", "/uploads/", Answer::error(503, "UNAVAILABLE")),
+        ("PUT", "/uploads/", Answer::error(404, "BLOB_UPLOAD_UNKNOWN")),
+        ("PUT", "/manifests/", Answer::error(502, "UNAVAILABLE")),
+    ] {
+        let target = Odd::start();
+        target.misbehave(first(2, method, part, answer));
+        let before = case.heard.retried();
+        case.push_to(&target, &image, "a:1").await.unwrap();
+        assert_eq!(case.heard.retried(), before + 2, "{method} {part}");
+    }
+    // The registry asks for a longer pause than the policy allows.
+    case.odd.misbehave(|request| {
+        request.is("GET", "/manifests/").then(|| Answer::error(429, "TOOMANYREQUESTS").with("Retry-After", "3600"))
+    });
+    let error = case.pull("other:1").await.unwrap_err();
+    assert!(error.to_string().ends_with("try again in 3600 s"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_standing_still_ends_a_transfer() {
+    let case = Case::new(Odd::start()).await;
+    let data = noise(0, 1 << 20);
+    case.odd.image("a:1", &[&data], no_change);
+    // This takes longer than small requests may: a cache first fetches the layer, and a registry first stores it.
+    let slow = |answer| Answer { pause: Duration::from_millis(700), ..answer };
+    let whole = Answer { body: layer(&data), ..Answer::new(200) };
+    case.odd.misbehave(first(1, "GET", blob(&data).to_string(), slow(whole.clone())));
+    let image = case.pull("a:1").await.unwrap();
+    assert_eq!(case.heard.retried(), 0);
+    let target = Odd::start();
+    target.misbehave(first(1, "PUT", "/uploads/", slow(Answer::new(201))));
+    case.push_to(&target, &image, "a:1").await.unwrap();
+    assert_eq!(case.heard.retried(), 0);
+
+    // A transfer that stalls in the middle is resumed there.
+    let case = Case { store: Store::with(quick()).await, heard: Heard::default(), ..case };
+    case.odd.misbehave(first(1, "GET", blob(&data).to_string(), Answer { stall_at: Some(300_000), ..whole }));
+    case.odd.requests();
+    case.pull("a:1").await.unwrap();
+    assert!(case.odd.requests().iter().any(|request| request.header("range") == "bytes=300000-"));
+    assert_eq!(case.heard.retried(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_that_ends_during_an_upload_is_renewed() {
+    let case = Case::new(Odd::start().with_tokens()).await;
+    case.odd.image("a:1", &[&noise(0, 10_000)], no_change);
+    let image = case.pull("a:1").await.unwrap();
+    case.odd.close("a");
+    let realm = format!("Bearer realm=\"http://{}/token\",error=\"invalid_token\"", case.odd.address());
+    case.odd.misbehave(first(
+        1,
+        "PUT",
+        "/uploads/",
+        Answer::error(401, "UNAUTHORIZED").with("WWW-Authenticate", realm),
+    ));
+    case.push_as(&image, "b:1").await.unwrap();
+    assert!(case.odd.has("b", &blob(&noise(0, 10_000))));
+    assert_eq!(case.heard.retried(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_here_is_not_pulled_again() {
+    let case = Case::new(Odd::start()).await;
+    let entry = |odd: &Odd, data: &[u8]| {
+        let mut entry = odd.image("a:one", &[data], no_change);
+        entry["platform"] = json!({"os": "linux", "architecture": hoist_image::Platform::host().architecture});
+        json!({"schemaVersion": 2, "mediaType": media_type::OCI_INDEX, "manifests": [entry]})
+    };
+    case.odd.manifest("a", "1", media_type::OCI_INDEX, &entry(&case.odd, b"1"));
+    let image = case.pull("a:1").await.unwrap();
+    case.odd.requests();
+    assert_eq!(case.pull("a:1").await.unwrap().id, image.id);
+    let requests = case.odd.requests();
+    assert!(requests.iter().all(|request| request.method == "HEAD"), "{requests:#?}");
+    // The tag now refers to another image.
+    case.odd.manifest("a", "1", media_type::OCI_INDEX, &entry(&case.odd, b"2"));
+    assert_ne!(case.pull("a:1").await.unwrap().id, image.id);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn images_of_every_age_and_form() {
+    let case = Case::new(Odd::start()).await;
+    for kind in ["application/octet-stream", "application/json", "text/html", ""] {
+        case.odd.image("old:1", &[kind.as_bytes()], |_, manifest| manifest["config"]["mediaType"] = kind.into());
+        case.pull("old:1").await.unwrap();
+    }
+    // Images for another architecture, or without any.
+    let other = if cfg!(target_arch = "x86_64") { "s390x" } else { "amd64" };
+    for (architecture, warned) in [("", false), (other, true)] {
+        case.odd.image("other:1", &[b"x"], |config, _| config["architecture"] = architecture.into());
+        case.pull("other:1").await.unwrap();
+        assert_eq!(case.heard.said("only if an emulator is set up"), warned, "{architecture}");
+    }
+    let wanted = PullOptions { platform: Some(hoist_image::Platform::host()), ..Default::default() };
+    let error = case.pull_with(&case.odd.name("other:1"), wanted).await.unwrap_err();
+    assert!(matches!(error, Error::NoPlatform { .. }), "{error}");
+
+    // An index within an index, after a malformed entry.
+    let index = |entries: &[Value]| json!({"schemaVersion": 2, "manifests": entries});
+    let mut image = case.odd.image("nested:x", &[b"y"], no_change);
+    image["platform"] = json!({"architecture": hoist_image::Platform::host().architecture});
+    let inner = case.odd.manifest("nested", "inner", media_type::OCI_INDEX, &index(&[image.clone()]));
+    let odd = json!({"mediaType": media_type::OCI_MANIFEST, "digest": "?", "size": "large"});
+    case.odd.manifest("nested", "1", media_type::OCI_INDEX, &index(&[odd, inner]));
+    case.pull("nested:1").await.unwrap();
+
+    // A document that is both an index and an image.
+    let mut both = index(&[image]);
+    both["layers"] = json!([case.odd.blob("both", vec![1])]);
+    case.odd.manifest("both", "1", media_type::OCI_INDEX, &both);
+    let error = case.pull("both:1").await.unwrap_err();
+    assert!(matches!(error, Error::Manifest { .. }), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn layers_from_their_maker_equal_layers_and_warnings() {
+    let (case, maker) = (Case::new(Odd::start()).await, Odd::start());
+    let archive = gzip(&support::tree(&[("data", b"maker's")]));
+    let blob = maker.blob("x", archive);
+    let digest = blob["digest"].as_str().unwrap().to_owned();
+    let address = format!("http://{}/v2/x/blobs/{digest}", maker.address());
+    case.odd.image("foreign:1", &[b"maker's"], |_, manifest| {
+        manifest["layers"][0]["mediaType"] = "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip".into();
+        manifest["layers"][0]["urls"] = json!([address]);
+    });
+    let missing = digest.clone();
+    case.odd.misbehave(move |request| request.path.ends_with(&missing).then(|| Answer::error(404, "BLOB_UNKNOWN")));
+    case.pull("foreign:1").await.unwrap();
+
+    case.odd.image("twice:1", &[b"same", b"same"], no_change);
+    let image = case.pull("twice:1").await.unwrap();
+    let target = Odd::start();
+    case.push_to(&target, &image, "twice:1").await.unwrap();
+    assert_eq!(target.requests().iter().filter(|request| request.is("PUT", "/blobs/")).count(), 2);
+
+    case.odd.misbehave(first(1, "HEAD", "/manifests/", Answer::new(404).with("Warning", r#"299 - "tags go in May""#)));
+    case.pull("twice:1").await.unwrap();
+    assert!(case.heard.said("tags go in May"));
+}
+
+/// This test must not contact Docker Hub: all requests except those to the mirrors go to a proxy that does not exist.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_that_hangs_is_asked_once() {
+    let (hanging, working) = (Odd::start(), Odd::start());
+    hanging.misbehave(|_| Some(Answer { pause: Duration::from_secs(60), ..Answer::new(200) }));
+    working.image("library/a:1", &[b"1", b"2", b"3"], no_change);
+    let nowhere = Some("http://127.0.0.1:1".to_owned());
+    let proxies = Proxies { http: nowhere.clone(), https: nowhere, none_for: Some(String::new()) };
+    let mirrors = [&hanging, &working].map(|odd| format!("http://{}", odd.address())).to_vec();
+    let store = Store::with(Options { mirrors, proxies, ..quick() }).await;
+    let name = Reference::parse("a:1").unwrap();
+    store.images.pull(&name, PullOptions::default(), Arc::new(())).await.unwrap();
+    store.images.pull(&name, PullOptions::default(), Arc::new(())).await.unwrap();
+    assert!(working.requests().len() > 5);
+    assert_eq!(hanging.requests().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_registry_can_change_to_tls_and_proxies_can_be_left_out() {
+    let plain = Registry::start();
+    let switch = Switch::to(plain.port);
+    let name = support::at(switch.port, "a:1");
+    publish(&plain.name("a:1"), &[("f", b"1")]).await;
+    let store = Store::with(quick()).await;
+    store.images.pull(&name, PullOptions::default(), Arc::new(())).await.unwrap();
+    let secure = Registry::with(Wishes { tls: true, ..Default::default() });
+    publish(&secure.name("a:1"), &[("f", b"2")]).await;
+    switch.turn_to(secure.port);
+    drop(plain);
+    let image = store.images.pull(&name, PullOptions::default(), Arc::new(())).await.unwrap();
+    assert_eq!(fs_err::read(image.layer_dirs[0].join("f")).unwrap(), b"2");
+
+    // Proxies are not used for loopback, so this is another address of the same machine.
+    let name = Reference::parse(&format!("0.0.0.0:{}/a:1", switch.port)).unwrap();
+    let nowhere = Some("http://127.0.0.1:1".to_owned());
+    for (none_for, reached) in [("x.example", false), ("*", true), (&*format!("0.0.0.0:{}", switch.port), true)] {
+        let proxies = Proxies { http: nowhere.clone(), https: nowhere.clone(), none_for: Some(none_for.into()) };
+        let insecure_registries = vec!["0.0.0.0".into()];
+        let store = Store::with(Options { proxies, insecure_registries, ..quick() }).await;
+        let pulled = store.images.pull(&name, PullOptions::default(), Arc::new(())).await;
+        assert_eq!(pulled.is_ok(), reached, "{none_for}: {pulled:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_layer_goes_in_parts_where_a_proxy_refuses_large_requests() {
+    const MOST: usize = 150_000;
+    let case = Case::new(Odd::start()).await;
+    case.odd.image("a:1", &[&noise(0, 1_000_000)], no_change);
+    let image = case.pull("a:1").await.unwrap();
+    let behind_proxy = Odd::start();
+    behind_proxy.state_least_part(100_000);
+    let mut parts = 0;
+    behind_proxy.misbehave(move |request| {
+        parts += usize::from(request.method == "PATCH" && request.body.len() <= MOST);
+        match request.body.len() {
+            0..=MOST if parts == 3 && request.method == "PATCH" => Some(Answer::error(503, "UNAVAILABLE")),
+            0..=MOST => None,
+            // Not a registry's answer, but a proxy's.
+            _ => Some(Answer { body: b"<html>Too large</html>".into(), ..Answer::new(413) }),
+        }
+    });
+    case.push_to(&behind_proxy, &image, "me/a:1").await.unwrap();
+    assert!(behind_proxy.has("me/a", &blob(&noise(0, 1_000_000))));
+    let sent: Vec<usize> =
+        behind_proxy.requests().iter().filter(|r| r.method == "PATCH").map(|r| r.body.len()).collect();
+    // One attempt with a part that is still too large, ten parts, and the one that was interrupted.
+    assert_eq!(sent.len(), 1 + 11 + 1, "{sent:?}");
+    assert!(sent[1..sent.len() - 1].iter().all(|part| *part == 100_000), "{sent:?}");
+}

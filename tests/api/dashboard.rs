@@ -1,0 +1,453 @@
+//! The dashboard: its guards over plain HTTP, and what users usually do in a real browser, with JavaScript off and on.
+
+mod browser;
+
+use std::time::Duration;
+
+use browser::Browser;
+use serde_json::json;
+
+use crate::support::{self, Host, cluster::Cluster, wait_until};
+
+const PAGES: [&str; 19] = [
+    "/",
+    "/containers",
+    "/services",
+    "/projects",
+    "/projects/demo",
+    "/projects/demo/changes",
+    "/containers/demo-web-1",
+    "/containers/demo-web-1/settings",
+    "/logs?q=hello",
+    "/events",
+    "/jobs",
+    "/jobs/1",
+    "/gpus",
+    "/images",
+    "/volumes",
+    "/volumes/demo_data",
+    "/networks",
+    "/nodes",
+    "/disk",
+];
+
+const PROJECT: &str = "name: demo
+services:
+  web:
+    image: busybox
+    command: sh -c 'echo \"hello <b>world</b>\"; exec sleep 1000'
+    init: true
+    volumes: [data:/data]
+volumes: {data: {}}
+";
+
+/// Runs `hoist dashboard` and returns its link.
+fn link(host: &Host) -> String {
+    host.hoist(&["dashboard"]).ok().trim().to_owned()
+}
+
+/// A browser's requests, without a browser.
+struct Http<'a> {
+    host: &'a Host,
+    /// `http://hoist.localhost:PORT`
+    origin: String,
+}
+
+impl<'a> Http<'a> {
+    /// Signs in.
+    fn new(host: &'a Host) -> Self {
+        let link = link(host);
+        let origin = link.split("/enter").next().unwrap().to_owned();
+        let http = Self { host, origin };
+        assert!(http.ask(&link, &[]).contains("200"), "{link}");
+        http
+    }
+
+    /// Returns the status, headers and body of a response. Cookies are stored as in a browser.
+    fn ask(&self, address: &str, more: &[&str]) -> String {
+        let jar = self.host.path().join("cookies").display().to_string();
+        let address = if address.starts_with('/') { format!("{}{address}", self.origin) } else { address.to_owned() };
+        let args = [&["-si", "--max-time", "20", "-b", &jar, "-c", &jar, &address], more].concat();
+        self.host.other("curl", &args).ok()
+    }
+
+    fn status(&self, address: &str, more: &[&str]) -> u16 {
+        self.ask(address, more).split(' ').nth(1).unwrap().parse().unwrap()
+    }
+}
+
+/// Returns the number of listening TCP sockets.
+fn listening(host: &Host) -> usize {
+    let table = host.other("cat", &["/proc/self/net/tcp"]).ok();
+    table.lines().filter(|line| line.split_whitespace().nth(3) == Some("0A")).count()
+}
+
+#[test]
+fn only_the_person_who_asked_gets_in() {
+    let host = Host::new();
+    host.busybox();
+    let before = listening(&host);
+    let said = host.hoist(&["dashboard", "--stop"]).fails(1);
+    assert!(said.contains("not open"), "{said}");
+    let http = Http::new(&host);
+    assert_eq!(listening(&host), before + 1);
+
+    let used = link(&host);
+    assert_eq!(http.status(&used, &[]), 200);
+    assert_eq!(http.status(&used, &[]), 403, "a link is good once");
+    assert_eq!(http.status("/", &[]), 200);
+    assert_eq!(http.status("/", &["-b", "hoist=x"]), 200);
+    assert_eq!(
+        host.other("curl", &["-s", "-o", "/dev/null", "-w", "%{http_code}", &format!("{}/", http.origin)]).ok(),
+        "401"
+    );
+    assert_eq!(http.status("/", &["-H", "Host: example.com"]), 421, "another name may be DNS rebinding");
+
+    host.hoist(&[
+        "run",
+        "-d",
+        "--name",
+        "box",
+        "busybox",
+        "sh",
+        "-c",
+        "printf '\\033[2J<script>alert(1)</script>\\n'; sleep 1000",
+    ])
+    .ok();
+    let up = || host.hoist(&["inspect", "-f", "{{.State.Running}}", "box"]).ok().trim() == "true";
+    let own = format!("Origin: {}", http.origin);
+    for foreign in
+        [&[][..], &["-H", "Origin: http://example.com"], &["-H", "Origin: null"], &["-H", "Origin: http://localhost:1"]]
+    {
+        assert_eq!(http.status("/containers/box/stop", &[&["-X", "POST"], foreign].concat()), 403, "{foreign:?}");
+        let upgrade = ["-H", "Upgrade: websocket", "-H", "Connection: Upgrade"];
+        assert_eq!(http.status("/terminals/x/socket", &[&upgrade[..], foreign].concat()), 403, "{foreign:?}");
+    }
+    assert_eq!(http.status("/containers/box/stop", &[]), 405, "reading changes nothing");
+    assert!(up());
+
+    let mut page = String::new();
+    let shown = wait_until(|| {
+        page = http.ask("/containers/box", &[]);
+        page.contains("alert(1)")
+    });
+    assert!(shown && page.contains("\u{241b}[2J&#60;script&#62;alert(1)") && !page.contains("<script>alert"), "{page}");
+    assert!(page.contains("default-src 'none'") && page.contains("frame-ancestors 'none'"), "{page}");
+    assert_eq!(http.status("/containers/box/kill", &["-X", "POST", "-H", &own]), 303);
+    assert!(wait_until(|| !up()));
+    assert!(http.ask("/", &[]).contains("Nothing needs you"), "somebody has stopped it on purpose");
+    host.hoist(&["run", "--name", "bad", "busybox", "sh", "-c", "echo no such table; exit 3"]);
+    let overview = http.ask("/", &[]);
+    for said in ["1 thing needs you", "exited (3)", "no such table", "/restart", "/start"] {
+        assert_eq!(overview.contains(said), said != "/restart", "{said}: {overview}");
+    }
+
+    assert_ne!(host.hoist(&["create", "--name", "<script>", "busybox"]).code, 0, "no container has such a name");
+
+    host.hoist(&["dashboard", "--stop"]).ok();
+    assert_eq!(listening(&host), before);
+    let (_, port) = http.origin.rsplit_once(':').unwrap();
+    host.hoist(&["dashboard", "--port", port]).ok();
+    assert_eq!(http.status("/", &[]), 401, "sessions end with the dashboard");
+    assert_eq!(host.hoist(&["dashboard", "--port", "1"]).code, 1, "it listens on another port");
+}
+
+#[test]
+fn every_page_answers() {
+    let host = Host::new();
+    host.busybox();
+    host.write("compose.yaml", PROJECT);
+    host.hoist(&["up", "-d"]).ok();
+    host.hoist(&["job", "submit", "--name", "sum", "busybox", "true"]).ok();
+    host.hoist(&["exec", "demo-web-1", "sh", "-c", "echo 42 > /data/answer; ln -s /etc/passwd /data/way-out"]).ok();
+    let http = Http::new(&host);
+    for page in PAGES {
+        let answer = http.ask(page, &[]);
+        assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("</html>"), "{page}: {answer}");
+        assert!(!answer.contains("<b>world") && !answer.contains("cannot be shown"), "{page}: {answer}");
+    }
+    assert!(wait_until(|| http.ask("/logs?q=HELLO", &[]).contains("Not found in")), "capital letters matter");
+    let found = http.ask("/logs?q=hello", &[]);
+    assert!(found.contains("<mark>hello</mark> &#60;b&#62;world&#60;/b&#62;"), "{found}");
+    let context = found.split("?at=").nth(1).and_then(|rest| rest.split(['#', '"', '&']).next()).unwrap();
+    let context = http.ask(&format!("/containers/demo-web-1?at={context}"), &[]);
+    assert!(context.contains("<p id=\"here\">"), "{context}");
+    assert!(http.ask("/logs?project=demo", &[]).contains("The newest 1 line of 1 log"));
+    let log = http.ask("/containers/demo-web-1/log.txt", &[]);
+    assert!(log.contains("content-disposition: attachment") && log.contains("Z hello <b>world</b>\n"), "{log}");
+    assert!(http.ask("/volumes/demo_data?path=answer", &[]).ends_with("\r\n\r\n42\n"));
+    assert_eq!(http.status("/volumes/demo_data?path=way-out", &[]), 404, "links stay in the volume");
+    assert!(http.ask("/logs?q=o%20%3C.%3E&regex=1", &[]).contains("1 line in"));
+    assert!(http.ask("/logs?q=(&regex=1", &[]).contains("unclosed group"));
+    assert!(http.ask("/projects/demo/changes", &[]).contains("Everything is as the files say"));
+    host.hoist(&["exec", "demo-web-1", "dd", "if=/dev/zero", "of=/big", "bs=1M", "count=7"]).ok();
+    let own = format!("Origin: {}", http.origin);
+    assert_eq!(http.status("/disk/measure", &["-X", "POST", "-H", &own]), 303);
+    let measured = || http.ask("/disk", &[]).split("<tbody>").nth(2).unwrap_or_default().to_owned();
+    assert!(wait_until(|| measured().contains("7.34 MB")), "{}", measured());
+    assert!(measured().find("demo-web-1") < measured().find("busybox"), "the largest is first: {}", measured());
+    host.write("compose.yaml", &PROJECT.replace("hello", "goodbye"));
+    let changes = http.ask("/projects/demo/changes", &[]);
+    assert!(changes.contains("recreate") && changes.contains("demo-web-1"), "{changes}");
+    assert!(http.ask("/find?q=demo-web-1", &[]).contains("location: /containers/"));
+    assert_eq!(http.status("/containers/nothing", &[]), 404);
+}
+
+#[test]
+fn services_that_fail_again_and_again_need_a_person() {
+    let host = Host::new();
+    host.busybox();
+    let check = "healthcheck: {test: [CMD, sh, -c, 'echo the queue is full; exit 1'], interval: 1s, retries: 1}";
+    host.write("compose.yaml", &PROJECT.replace("    init: true", &format!("    init: true\n    {check}")));
+    host.hoist(&["up", "-d"]);
+    let http = Http::new(&host);
+    let mut page = String::new();
+    let shown = wait_until(|| {
+        page = http.ask("/", &[]);
+        page.contains("replaced 2 times")
+    });
+    for said in ["health check: the queue is full", "1 thing needs you", "<title>(1) Overview"] {
+        assert!(shown && page.contains(said), "{said}: {page}");
+    }
+}
+
+#[test]
+fn trouble_on_other_nodes_is_shown_with_its_log() {
+    let cluster = Cluster::new(2);
+    cluster.init(&[]);
+    cluster.join(1, "worker");
+    cluster.wait_for(0, 2, 1);
+    cluster.hosts.iter().for_each(Host::busybox);
+    let host = &cluster.hosts[0];
+    let service = |name: &str, more: &str| {
+        format!(
+            "  {name}:\n    image: busybox\n    command: sh -c 'echo {name} needs a password; exit 1'\n    {more}\n    \
+             deploy: {{placement: {{constraints: [node.role == worker]}}}}\n"
+        )
+    };
+    let services = [service("db", "init: true"), service("api", "restart: always")].concat();
+    host.write("compose.yaml", &format!("name: shop\nservices:\n{services}"));
+    host.hoist(&["up", "-d"]);
+    let http = Http::new(host);
+    let mut page = String::new();
+    let said = ["2 things need you", "db needs a password", "api needs a password", "exited (1)", "restarting (1)"];
+    let shown = wait_until(|| {
+        page = http.ask("/", &[]);
+        said.iter().all(|said| page.contains(said))
+    });
+    assert!(shown, "{page}");
+}
+
+#[test]
+fn newer_images_are_found_and_fetched() {
+    let mut host = Host::new();
+    host.busybox();
+    let image = format!("{}/web:1", host.registry());
+    let publish = |version: &str| {
+        host.write("web/Dockerfile", &format!("FROM busybox\nRUN echo {version} > /version\n"));
+        host.hoist(&["build", "-t", &image, "web"]).ok();
+        host.hoist(&["push", &image]).ok();
+    };
+    publish("old");
+    host.write("compose.yaml", &PROJECT.replace("image: busybox", &format!("image: {image}")));
+    host.hoist(&["up", "-d"]).ok();
+    let http = Http::new(&host);
+    // The first look at a page asks the registry, without waiting for it.
+    let says = |page: &str, text: &str| wait_until(|| http.ask(page, &[]).contains(text));
+    assert!(says("/images", "up to date"));
+    publish("new");
+    let own = format!("Origin: {}", http.origin);
+    assert_eq!(http.status("/images/check", &["-X", "POST", "-H", &own]), 303);
+    assert!(says("/images", "newer version") && says("/", "newer version") && says("/projects/demo", "Newer images"));
+    assert_eq!(http.status("/projects/demo/up", &["-H", &own, "-d", "pull=1"]), 303);
+    let version = || host.hoist(&["exec", "demo-web-1", "cat", "/version"]).stdout;
+    assert!(wait_until(|| version() == "new\n"), "{}", http.ask("/projects/demo", &[]));
+}
+
+#[test]
+fn others_sign_in_with_a_password() {
+    let host = Host::new();
+    host.busybox();
+    host.hoist(&["run", "-d", "--name", "box", "-e", "KEY=secret-value", "busybox", "sleep", "1000"]).ok();
+    let shell = |line: &str| {
+        let line = line.replace("hoist", support::HOIST);
+        host.other("sh", &["-c", &line])
+    };
+    shell("openssl req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=127.0.0.1 -days 2").ok();
+    let open = "hoist dashboard --address 127.0.0.1:8443 --cert cert.pem --key key.pem";
+    assert!(shell(open).fails(1).contains("hoist dashboard user add"));
+    for (name, role) in [("anna", "look"), ("bert", "act")] {
+        shell(&format!("echo 'a long password' | hoist dashboard user add --role {role} --password-stdin {name}")).ok();
+    }
+    assert_eq!(shell(open).ok().trim(), "https://127.0.0.1:8443/");
+    let ask = |name: &str, path: &str, more: &str| {
+        let own = "-H 'Origin: https://127.0.0.1:8443'";
+        shell(&format!("curl -ski -b {name} -c {name} {own} {more} https://127.0.0.1:8443{path}")).ok()
+    };
+    let enter = |name: &str, password: &str| {
+        ask(name, "/enter", &format!("--data-urlencode name={name} --data-urlencode 'password={password}'"))
+    };
+    assert!(ask("anna", "/", "").starts_with("HTTP/1.1 401"));
+    assert!(enter("anna", "another password").contains("is wrong"));
+    let answer = enter("anna", "a long password");
+    assert!(answer.contains("__Host-hoist") && answer.contains("Secure"), "{answer}");
+    assert!(ask("anna", "/", "").contains("Nothing needs you"));
+    assert!(!ask("anna", "/containers/box/settings", "").contains("secret-value"));
+    host.hoist(&["volume", "create", "data"]).ok();
+    assert!(ask("anna", "/volumes/data", "").starts_with("HTTP/1.1 403"));
+    assert!(ask("anna", "/containers/box/pause", "-X POST").starts_with("HTTP/1.1 403"));
+    enter("bert", "a long password");
+    let before = ask("bert", "/containers/box/settings", "");
+    assert!(before.contains("secret-value") && before.contains("started by root"), "{before}");
+    assert!(ask("bert", "/containers/box/pause", "-X POST").starts_with("HTTP/1.1 303"));
+    assert!(ask("anna", "/containers/box", "").contains("paused by bert"));
+    let events = ask("anna", "/events?show=people", "");
+    assert!(events.contains("Paused container") && events.contains(">bert<"), "{events}");
+    assert!(host.hoist(&["ps"]).ok().contains("Paused"));
+    assert!(host.hoist(&["dashboard", "user", "ls"]).ok().contains("anna  look"));
+    host.hoist(&["dashboard", "user", "rm", "anna"]).ok();
+    assert!(ask("anna", "/", "").starts_with("HTTP/1.1 401"));
+}
+
+#[test]
+fn everybody_can_use_every_page() {
+    let axe =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/target/axe/node_modules/axe-core/axe.min.js"));
+    // `tests/run` installs it. Without the registry, the rest is still checked.
+    let axe = axe.inspect_err(|error| eprintln!("axe-core is missing, so only the layout is checked: {error}")).ok();
+    let host = Host::new();
+    host.busybox();
+    host.write("compose.yaml", PROJECT);
+    host.hoist(&["up", "-d"]).ok();
+    host.hoist(&["run", "--name", "bad", "busybox", "sh", "-c", "printf '\\033[31mno such table\\n'; exit 3"]);
+    host.hoist(&["job", "submit", "--name", "sum", "busybox", "true"]).ok();
+    let browser = Browser::new(&host, true);
+    let link = link(&host);
+    let origin = link.split("/enter").next().unwrap();
+    browser.open(&link);
+    browser.shows("1 thing needs you");
+    let check = axe.map(|axe| {
+        format!(
+            "const done = arguments[arguments.length - 1]; {axe};
+             axe.run(document, {{ resultTypes: ['violations'] }}).then((found) => done(found.violations
+               .filter((one) => one.impact === 'serious' || one.impact === 'critical')
+               .map((one) => one.id + ': ' + one.nodes.map((node) => node.html).join('\\n'))));"
+        )
+    });
+    // Half of the pages on a large light screen, the others on a small dark one: all consist of the same parts.
+    let screens = [(1440, "light"), (320, "dark")];
+    for (half, (width, scheme)) in screens.into_iter().enumerate() {
+        let screen = json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false });
+        browser.develop("Emulation.setDeviceMetricsOverride", &screen);
+        let features = json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });
+        browser.develop("Emulation.setEmulatedMedia", &features);
+        for page in PAGES.iter().chain(&["/containers/bad"]).skip(half).step_by(2) {
+            browser.open(&format!("{origin}{page}"));
+            if let Some(check) = &check {
+                assert_eq!(browser.run(check), json!([]), "{page} at {width} px, {scheme}");
+            }
+            let over = browser.run("arguments[0](document.documentElement.scrollWidth - innerWidth)");
+            assert!(over.as_i64().unwrap() <= 0, "{page} is {over} px wider than {width} px");
+        }
+    }
+
+    // The keyboard alone: to the search field, to a container, to its button.
+    browser.press("/");
+    browser.press("demo-web-1\n");
+    browser.shows("hello <b>world</b>");
+    browser.tab_to("Stop");
+    browser.press("\n");
+    browser.shows("stopped");
+    browser.tab_to("Start");
+    browser.press("\n");
+    browser.shows("running");
+}
+
+#[test]
+fn everything_works_without_scripts() {
+    let host = Host::new();
+    host.busybox();
+    host.write("compose.yaml", PROJECT);
+    host.hoist(&["up", "-d"]).ok();
+    let state = || host.hoist(&["ps", "-a", "--format", "{{.State}}"]).ok().trim().to_owned();
+    let browser = Browser::new(&host, false);
+    browser.open(&link(&host));
+    browser.shows("Nothing needs you");
+    browser.type_in("//header//input[@type='search']", "demo-web-1\n");
+    browser.shows("hello <b>world</b>");
+    browser.click("Stop");
+    browser.shows("stopped");
+    assert_eq!(state(), "exited");
+    browser.click("Start");
+    browser.shows("running");
+    browser.click("Terminal");
+    browser.type_in("//input[@name='line']", "echo $((40+2))\n");
+    browser.shows("\n42");
+    browser.click("demo-web-1");
+    browser.click("demo");
+    browser.click("Down…");
+    browser.click("Take demo down");
+    browser.shows("The project is down");
+    assert_eq!(state(), "");
+    browser.click("Up");
+    browser.shows("demo-web-1");
+    assert!(wait_until(|| state() == "running"));
+}
+
+#[test]
+fn pages_and_terminals_are_live() {
+    let host = Host::new();
+    host.busybox();
+    let browser = Browser::new(&host, true);
+    let link = link(&host);
+    browser.open(&link);
+    browser.shows("Nothing needs you");
+    browser.open(&link.replace(&link[link.find("/enter").unwrap()..], "/containers"));
+    browser.shows("There are no containers");
+    host.hoist(&["run", "-d", "--name", "box", "busybox", "sh", "-c", "while read line; do echo $line; done"]).ok();
+    let took = browser.shows("box");
+    assert!(took < Duration::from_secs(3), "the new container appeared after {took:?}");
+
+    host.hoist(&["rm", "-f", "box"]).ok();
+    let ticks = "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.2; done";
+    host.hoist(&["run", "-d", "--name", "clock", "busybox", "sh", "-c", ticks]).ok();
+    browser.shows("clock");
+    browser.click("clock");
+    browser.shows("tick 12");
+    browser.click("Terminal");
+    // A shell discards what was typed before it started.
+    browser.shows("/ #");
+    browser.type_in("//div[@id='terminal']", "cat > /note\n");
+    assert!(wait_until(|| host.hoist(&["exec", "clock", "test", "-e", "/note"]).code == 0));
+    browser.type_in("//div[@id='terminal']", "from a browser\n\u{e009}d\u{e000}");
+    let written = |text: &str| {
+        let note = || host.hoist(&["exec", "clock", "cat", "/note"]).stdout;
+        assert!(wait_until(|| note() == text), "{:?} instead of {text:?}:\n{}", note(), browser.text());
+    };
+    written("from a browser\n");
+    browser.type_in("//div[@id='terminal']", "vi /note\n");
+    browser.shows("/note 1/1");
+    browser.call("POST", "/refresh", &json!({})).unwrap();
+    browser.shows("/note 1/1");
+    // The cursor appears once the terminal is connected.
+    browser.find("//div[@id='terminal']//i");
+    for keys in ["ddihello", "\u{e00c}", ":wq\n"] {
+        browser.type_in("//div[@id='terminal']", keys);
+    }
+    written("hello\n");
+    browser.type_in("//div[@id='terminal']", "top\n");
+    browser.shows("Load average");
+    browser.type_in("//div[@id='terminal']", "q");
+    browser.type_in("//div[@id='terminal']", "clear; stty size > /note\n");
+    let size = || host.hoist(&["exec", "clock", "cat", "/note"]).stdout;
+    assert!(wait_until(|| size().ends_with('\n') && size() != "hello\n"));
+    let large = size();
+    let narrow = json!({ "width": 700, "height": 900, "deviceScaleFactor": 1, "mobile": false });
+    browser.develop("Emulation.setDeviceMetricsOverride", &narrow);
+    // The new size arrives a moment later.
+    let resized = wait_until(|| {
+        browser.type_in("//div[@id='terminal']", "stty size > /note\n");
+        size() != large && size().ends_with('\n')
+    });
+    assert!(resized, "still {large}");
+}

@@ -1,0 +1,19 @@
+//! The command line for containers, images and compose files, with a real daemon.
+#![allow(clippy::unwrap_used)] // a failure in a helper must fail the test
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod autostart;
+mod completion;
+mod compose;
+mod containers;
+mod credentials;
+mod examples;
+mod manifest;
+mod messages;
+mod objects;
+mod readme;
+mod settings;
+mod text_files;
+mod up;

@@ -1,0 +1,464 @@
+//! Runs the commands that the README and `docs/commands.md` recommend in the same way as users do: through a shell, by
+//! the program's own name.
+//!
+//! The commands are taken from the pages themselves. This test fails if the table contains a line that is not covered
+//! here, or that has changed.
+
+use std::fs;
+
+/// A line of the table "Use it", identified by its first column.
+struct Line {
+    to: &'static str,
+    /// Everything in backticks in its second column, in order.
+    says: &'static [&'static str],
+    typed: Typed,
+}
+
+/// The way in which the commands are run; the functions get the texts from the page.
+#[derive(Clone, Copy)]
+enum Typed {
+    /// On a machine with a daemon.
+    At(fn(&Person<'_>, &[&str])),
+    /// In a lab on that machine.
+    Lab(fn(&Lab, &[&str])),
+}
+use Typed::{At, Lab as InLab};
+
+use crate::support::{Done, HOIST, Host, lab::Lab, run, wait_until};
+
+/// In the order in which they are run.
+const LINES: &[Line] = &[
+    Line {
+        to: "run a compose file",
+        says: &["hoist up", "hoist up -d --wait", "hoist down -v"],
+        typed: At(compose_file),
+    },
+    Line { to: "see what would change, and why", says: &["hoist up --dry-run"], typed: At(dry_run) },
+    Line {
+        to: "look at a project",
+        says: &["hoist compose ps", "logs -f", "top", "stats", "events"],
+        typed: At(project),
+    },
+    Line {
+        to: "run containers without root, as on clusters with Apptainer",
+        says: &["hoist apptainer exec --nv image.sif python3 train.py"],
+        typed: At(apptainer),
+    },
+    Line { to: "see what needs you, in a browser", says: &["hoist dashboard"], typed: At(dashboard) },
+    Line {
+        to: "check a compose file",
+        says: &["hoist compose config", "--format json", "--variables", "--hash '*'"],
+        typed: At(config),
+    },
+    Line {
+        to: "build images",
+        says: &["hoist build -t app .", "docker build", "hoist builder prune"],
+        typed: At(build),
+    },
+    Line {
+        to: "share GPU machines",
+        says: &[
+            "hoist job submit --gpus 2 --time 4h trainer python train.py",
+            "hoist job ls",
+            "hoist queue",
+            "hoist gpu top",
+            "hoist usage",
+        ],
+        typed: At(jobs),
+    },
+    Line {
+        to: "have a container go on later where it was",
+        says: &["hoist checkpoint create web noon", "hoist start --checkpoint noon web"],
+        typed: At(checkpoint),
+    },
+    Line { to: "run one container", says: &["hoist run --rm -it busybox"], typed: At(run_one) },
+    Line {
+        to: "keep images of several platforms",
+        says: &["hoist pull --platform linux/arm64 debian:12", "images --tree", "save", "push", "rmi", "--platform"],
+        typed: At(platforms),
+    },
+    Line {
+        to: "everything Docker's command line does",
+        says: &["hoist ps", "images", "exec", "logs", "cp", "network", "volume"],
+        typed: At(as_docker),
+    },
+    Line {
+        to: "use Docker's own clients",
+        says: &["export DOCKER_HOST=unix:///run/hoist/hoist.sock"],
+        typed: At(dockers_client),
+    },
+    Line {
+        to: "talk to a daemon elsewhere",
+        says: &["hoist context create far --docker host=tcp://…:2376,ca=…,cert=…,key=…", "hoist -c far ps"],
+        typed: At(elsewhere),
+    },
+    Line { to: "use the OCI runtime alone", says: &["hoist oci run …", "hoist-oci"], typed: At(oci) },
+    Line {
+        to: "make a cluster",
+        says: &["hoist swarm init", "hoist swarm join", "hoist up", "hoist service create -p 8080:80 …"],
+        typed: At(cluster),
+    },
+    Line {
+        to: "try a cluster on one machine",
+        says: &["hoist lab up", "hoist -c lab-m1 node ls", "hoist lab kill w1", "hoist lab down"],
+        typed: InLab(lab),
+    },
+];
+
+fn page(path: &str) -> String {
+    fs::read_to_string(root(path)).unwrap()
+}
+
+/// Returns the text below a heading.
+fn section<'a>(page: &'a str, heading: &str) -> &'a str {
+    let (_, rest) =
+        page.split_once(&format!("\n## {heading}\n")).unwrap_or_else(|| panic!("the page has no heading {heading:?}"));
+    rest.split_once("\n## ").map_or(rest, |(section, _)| section)
+}
+
+/// Returns the two columns of a table, without its header.
+fn rows(section: &str) -> Vec<(&str, &str)> {
+    let rows = section.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | "));
+    rows.skip(1).collect()
+}
+
+/// Returns the texts in backticks.
+fn quoted(text: &str) -> Vec<&str> {
+    text.split('`').skip(1).step_by(2).collect()
+}
+
+/// A user at a shell, in a directory with a project.
+struct Person<'a> {
+    host: &'a Host,
+}
+
+impl Person<'_> {
+    fn shell(&self, program: &str) -> std::process::Command {
+        let mut command = self.host.command(program);
+        let own = std::path::Path::new(HOIST).parent().expect("the program is in a directory").display().to_string();
+        command.env("PATH", format!("{own}:{}", std::env::var("PATH").unwrap_or_default()));
+        command.env("DOCKER_HOST", self.host.docker_host()).current_dir(self.host.path().join("project"));
+        command
+    }
+
+    fn types(&self, line: &str) -> Done {
+        run(self.shell("sh").args(["-c", line]))
+    }
+
+    /// Runs a command in a terminal, and types `input` once it runs.
+    fn types_at_a_terminal(&self, line: &str, input: &str) -> Done {
+        let script = format!("(sleep 1; printf '{input}') | script -qec \"{line}\" /dev/null");
+        run(self.shell("sh").args(["-c", &script]))
+    }
+
+    /// Runs a command in the foreground until `done` returns true, then types Ctrl-C. Returns the output.
+    fn interrupts(&self, line: &str, mut done: impl FnMut(&str) -> bool) -> String {
+        let file = self.host.path().join("foreground");
+        let out = fs::File::create(&file).unwrap();
+        let mut command = self.shell("sh");
+        command.args(["-c", &format!("exec {line}")]).stdin(std::process::Stdio::null());
+        let mut child = command.stdout(out.try_clone().unwrap()).stderr(out).spawn().unwrap();
+        let said = || fs::read_to_string(&file).unwrap();
+        let reached = wait_until(|| done(&said()));
+        // `nsenter` and `sh` have executed the command, so the child is the command itself.
+        run(std::process::Command::new("kill").args(["-INT", &child.id().to_string()])).ok();
+        child.wait().unwrap();
+        assert!(reached, "{line}: {}", said());
+        said()
+    }
+}
+
+const PROJECT: &str = "name: demo
+services:
+  web:
+    image: busybox
+    command: sh -c 'mkdir -p /w; echo page > /w/index.html; echo ready; exec httpd -f -p 80 -h /w'
+    init: true
+    ports: ['8080:80']
+    volumes: ['data:/data']
+volumes: {data: {}}
+";
+
+#[test]
+fn every_line_of_use_it_works() {
+    let commands = page("docs/commands.md");
+    let rows = rows(section(&commands, "Use it"));
+    assert!(!rows.is_empty(), "docs/commands.md has no table under \"Use it\"");
+    for (to, say) in &rows {
+        let line = LINES.iter().find(|line| line.to == *to);
+        let line = line
+            .unwrap_or_else(|| panic!("docs/commands.md tells how to {to:?}, and no test types it: add it to LINES"));
+        assert_eq!(quoted(say), line.says, "docs/commands.md, {to:?}: the test types other commands");
+    }
+    for line in LINES {
+        assert!(rows.iter().any(|(to, _)| *to == line.to), "docs/commands.md no longer tells how to {:?}", line.to);
+    }
+
+    let mut host = Host::new();
+    // The machine appears to have two GPUs and to reach Docker Hub.
+    let hub = host.registry();
+    let settings = serde_json::json!({
+        "devices": {"lab.example/gpu": {"nodes": ["/dev/null", "/dev/full"]}},
+        "registry-mirrors": [format!("http://{hub}")],
+    });
+    let settings = host.write("daemon.json", &settings.to_string()).display().to_string();
+    host.restart_with(&["--config-file", &settings]);
+    host.busybox();
+    host.write("hub/Dockerfile", "FROM scratch\nCOPY Dockerfile /\n");
+    let debian = format!("{hub}/library/debian:12");
+    host.hoist(&["build", "--platform", "linux/arm64", "-t", &debian, "hub"]).ok();
+    host.hoist(&["push", &debian]).ok();
+    host.hoist(&["rmi", &debian]).ok();
+    host.write("project/compose.yaml", PROJECT);
+    host.write("project/Dockerfile", "FROM busybox\nCOPY page /page\n");
+    host.write("project/page", "text\n");
+    let person = Person { host: &host };
+    for line in LINES {
+        if let At(typed) = line.typed {
+            typed(&person, line.says);
+        }
+    }
+}
+
+#[test]
+fn the_lab_of_use_it_works() {
+    for line in LINES {
+        if let InLab(typed) = line.typed {
+            // This runs `hoist lab up` with the test's own directory.
+            let lab = Lab::up(&[]);
+            typed(&lab, line.says);
+        }
+    }
+}
+
+#[test]
+fn try_it_works() {
+    let readme = page("README.md");
+    let section = section(&readme, "Try it");
+    const UP: &str = "cargo run --release -- up -f examples/hello/compose.yaml";
+    const CURL: &str = "curl http://127.0.0.1:8080/";
+    for said in [UP, CURL, "-d", "hoist down", "hoist down -v"] {
+        assert!(section.contains(said), "README.md, \"Try it\", no longer says {said:?}");
+    }
+    let host = Host::new();
+    fs::create_dir(host.path().join("project")).unwrap();
+    let person = Person { host: &host };
+    let up = UP.replace("cargo run --release --", "hoist").replace("examples", &root("examples"));
+    person.interrupts(&up, |_| person.types(CURL).code == 0);
+    assert_ne!(person.types(CURL).code, 0, "Ctrl-C stops it");
+    let file = format!("-f {}", root("examples/hello/compose.yaml"));
+    person.types(&format!("{up} -d")).ok();
+    host.get("http://127.0.0.1:8080/");
+    person.types(&format!("hoist down {file}")).ok();
+    assert_ne!(person.types(CURL).code, 0);
+    person.types(&format!("hoist down -v {file}")).ok();
+}
+
+#[test]
+fn all_pages_can_be_found_from_the_readme() {
+    let readme = page("README.md");
+    for page in fs::read_dir(root("docs")).unwrap() {
+        let name = page.unwrap().file_name().to_string_lossy().into_owned();
+        if !name.ends_with(".md") {
+            continue;
+        }
+        let row = format!("| [{name}](docs/{name}) |");
+        assert!(section(&readme, "Read on").contains(&row), "README.md does not name docs/{name}");
+    }
+}
+
+/// The README's few figures are copies, so they must change with the page that says how they were measured.
+#[test]
+fn headline_figures_are_those_of_their_page() {
+    let (readme, figures) = (page("README.md"), page("docs/figures.md"));
+    let rows = rows(section(&readme, "What it costs"));
+    assert!(!rows.is_empty(), "README.md has no figures");
+    for (what, values) in rows {
+        let row = format!("| {what} | {}", values.trim_end_matches([' ', '|']));
+        assert!(figures.contains(&row), "docs/figures.md has no row that begins with {row:?}");
+    }
+}
+
+fn root(path: &str) -> String {
+    format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))
+}
+
+fn compose_file(person: &Person<'_>, says: &[&str]) {
+    person
+        .interrupts(says[0], |said| said.contains("ready") && person.types("curl -s http://127.0.0.1:8080/").code == 0);
+    person.types(says[1]).ok();
+    assert_eq!(person.host.get("http://127.0.0.1:8080/"), "page\n");
+    person.types(says[2]).ok();
+    assert_eq!(person.types("hoist volume ls -q").ok(), "");
+}
+
+fn dry_run(person: &Person<'_>, says: &[&str]) {
+    let said = person.types(says[0]).ok();
+    assert!(said.contains("web"), "{said}");
+    assert_eq!(person.types("hoist ps -aq").ok(), "");
+}
+
+fn project(person: &Person<'_>, says: &[&str]) {
+    person.types("hoist up -d --wait").ok();
+    assert!(person.types(says[0]).ok().contains("demo-web-1"));
+    person.interrupts(&format!("hoist compose {}", says[1]), |said| said.contains("ready"));
+    assert!(person.types(&format!("hoist compose {}", says[2])).ok().contains("httpd"));
+    person.interrupts(&format!("hoist compose {}", says[3]), |said| said.contains("demo-web-1"));
+    person.interrupts(&format!("hoist compose {}", says[4]), |said| {
+        person.types("hoist restart -t 0 demo-web-1");
+        said.contains("restart")
+    });
+    person.types("hoist down -v").ok();
+}
+
+fn apptainer(person: &Person<'_>, says: &[&str]) {
+    person.host.write("python/python3", "#!/bin/sh\necho ran $*\n");
+    person.host.write("python/Dockerfile", "FROM busybox\nCOPY --chmod=755 python3 /bin/\n");
+    person.types("hoist build -q -t python ../python && hoist save -o ../python.tar python && hoist rmi python").ok();
+    let cache = "export APPTAINER_CACHEDIR=$PWD/../apptainer";
+    person.types(&format!("{cache}; hoist apptainer build image.sif docker-archive:../python.tar")).ok();
+    assert_eq!(person.types(&format!("{cache}; {}", says[0])).ok(), "ran train.py\n");
+    fs::remove_file(person.host.path().join("project/image.sif")).unwrap();
+}
+
+fn dashboard(person: &Person<'_>, says: &[&str]) {
+    let link = person.types(says[0]).ok();
+    assert!(person.types(&format!("curl -s '{}'", link.trim())).ok().contains("Signed in"), "{link}");
+}
+
+fn config(person: &Person<'_>, says: &[&str]) {
+    let config = |flags: &str| person.types(&format!("{} {flags}", says[0])).ok();
+    assert!(config("").contains("image: busybox"));
+    assert!(config(says[1]).starts_with('{'));
+    assert!(config(says[2]).to_uppercase().contains("NAME"));
+    assert!(config(says[3]).starts_with("web "));
+}
+
+fn build(person: &Person<'_>, says: &[&str]) {
+    person.types(says[0]).ok();
+    assert_eq!(person.types("hoist run --rm app cat /page").ok(), "text\n");
+    person.types(&format!("{} -t other .", says[1])).ok();
+    person.types("hoist image inspect other").ok();
+    person.types(&format!("{} -f", says[2])).ok();
+}
+
+/// The image's `python` is a shell, which is enough for this training script.
+fn jobs(person: &Person<'_>, says: &[&str]) {
+    person.host.write("project/trainer/Dockerfile", "FROM busybox\nCOPY --chmod=755 python /bin/\nCOPY train.py /\n");
+    person.host.write("project/trainer/python", "#!/bin/sh\nexec sh \"$@\"\n");
+    person.host.write("project/trainer/train.py", "echo trained; exec sleep 1000\n");
+    person.types("hoist build -t trainer trainer").ok();
+    let id = person.types(says[0]).ok().trim().to_owned();
+    let logs = || person.types(&format!("hoist job logs {id}")).stdout;
+    assert!(wait_until(|| logs().contains("trained")), "{}", person.types(says[1]).stdout);
+    assert!(person.types(says[1]).ok().contains("trainer"));
+    person.types(says[2]).ok();
+    assert!(person.interrupts(says[3], |said| said.contains("lab.example/gpu")).contains("gpu"));
+    person.types(says[4]).ok();
+    person.types(&format!("hoist job cancel {id}")).ok();
+}
+
+/// If CRIU is missing or not supported by the kernel, the error must name it.
+fn checkpoint(person: &Person<'_>, says: &[&str]) {
+    let script = "i=0; while :; do i=$((i+1)); echo $i; sleep 1; done";
+    person.types(&format!("hoist run -d --name web busybox sh -c '{script}'")).ok();
+    let done = person.types(says[0]);
+    if done.code == 0 {
+        person.types(says[1]).ok();
+    } else {
+        assert!(done.stderr.to_lowercase().contains("criu"), "{}", done.stderr);
+        let done = person.types(says[1]);
+        assert!(done.code == 1 && done.stderr.contains("noon"), "{}", done.stderr);
+    }
+    person.types("hoist rm -f web").ok();
+}
+
+fn run_one(person: &Person<'_>, says: &[&str]) {
+    let done = person.types_at_a_terminal(says[0], "echo $((40+2)); exit 5\\n");
+    assert!(done.stdout.contains("42"), "{}", done.stdout);
+    assert_eq!(done.code, 5);
+}
+
+fn platforms(person: &Person<'_>, says: &[&str]) {
+    person.types(says[0]).ok();
+    assert_eq!(person.types("hoist image inspect -f '{{.Architecture}}' debian:12").ok(), "arm64\n");
+    assert!(person.types(&format!("hoist {}", says[1])).ok().contains("busybox"));
+    let native = "linux/$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')";
+    let save = format!("hoist {} {} {native} -o app.tar app && test -s app.tar", says[2], says[5]);
+    person.types(&save).ok();
+    person
+        .types(&format!(
+            "hoist tag app 127.0.0.1:5000/app && hoist {} {} {native} 127.0.0.1:5000/app",
+            says[3], says[5]
+        ))
+        .ok();
+    person.types(&format!("hoist {} {} {native} 127.0.0.1:5000/app", says[4], says[5])).ok();
+}
+
+fn as_docker(person: &Person<'_>, says: &[&str]) {
+    person.types("hoist run -d --name web busybox sh -c 'echo hello; exec sleep 1000'").ok();
+    assert!(person.types(says[0]).ok().contains("web"));
+    assert!(person.types(&format!("hoist {}", says[1])).ok().contains("busybox"));
+    assert_eq!(person.types(&format!("hoist {} web echo in", says[2])).ok(), "in\n");
+    assert!(wait_until(|| person.types(&format!("hoist {} web", says[3])).ok() == "hello\n"));
+    person.types(&format!("hoist {} page web:/tmp/page && hoist exec web test -f /tmp/page", says[4])).ok();
+    assert!(person.types(&format!("hoist {} ls", says[5])).ok().contains("bridge"));
+    person.types(&format!("hoist {} create vol && hoist {} rm vol", says[6], says[6])).ok();
+    person.types("hoist rm -f web").ok();
+}
+
+fn dockers_client(person: &Person<'_>, says: &[&str]) {
+    let export = says[0].replace("/run/hoist", &person.host.run_root().display().to_string());
+    assert!(person.types(&format!("{export}; docker images")).ok().contains("busybox"));
+}
+
+fn elsewhere(person: &Person<'_>, says: &[&str]) {
+    let script = "mkdir -p tls && cd tls
+openssl req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=127.0.0.1 -days 2";
+    person.types(script).ok();
+    let mut create = says[0].replacen('…', "127.0.0.1", 1);
+    for file in ["ca", "cert", "key"] {
+        let name = if file == "ca" { "cert" } else { file };
+        create = create.replacen('…', &format!("tls/{name}.pem"), 1);
+    }
+    person.types(&create).ok();
+    // Nobody listens at the context's address, which the error must contain.
+    let said = person.types(&format!("unset HOIST_HOST DOCKER_HOST; {}", says[1])).fails(1);
+    assert!(said.contains("127.0.0.1:2376"), "{said}");
+}
+
+fn oci(person: &Person<'_>, says: &[&str]) {
+    person
+        .types("mkdir -p box/rootfs && hoist create --name files busybox && hoist export files | tar -x -C box/rootfs")
+        .ok();
+    person.types("cd box && hoist oci spec && sed -i 's/\"sh\"/\"hostname\"/; s/\"terminal\": true/\"terminal\": false/' config.json").ok();
+    let line = says[0].replace('…', "--bundle box readme-box");
+    assert_eq!(person.types(&format!("HOIST_OCI_ROOT=$PWD/state {line}")).ok(), "hoist\n");
+    let link = format!("ln -s $(command -v hoist) {} && ./{} --version", says[1], says[1]);
+    assert!(person.types(&link).ok().contains("spec: 1."));
+    person.types("hoist rm files").ok();
+}
+
+/// The lab covers a second machine. Without an address, joining reports that it is missing.
+fn cluster(person: &Person<'_>, says: &[&str]) {
+    assert!(person.types(says[0]).ok().contains("join"));
+    assert_ne!(person.types(says[1]).code, 0);
+    person.types(&format!("{} -d --wait && hoist down -v", says[2])).ok();
+    let create = says[3].replace('…', "--name page --detach=false busybox httpd -f -p 80");
+    person.types(&create).ok();
+    person.host.get("http://127.0.0.1:8080/nothing");
+    person.types("hoist service rm page && hoist swarm leave --force").ok();
+}
+
+fn lab(lab: &Lab, says: &[&str]) {
+    let typed = |line: &str| {
+        let own = std::path::Path::new(HOIST).parent().expect("the program is in a directory").display().to_string();
+        let path = format!("{own}:{}", std::env::var("PATH").unwrap_or_default());
+        run(lab.command("sh").args(["-c", line]).env("PATH", path))
+    };
+    let nodes = typed(says[1]).ok();
+    assert!(nodes.contains("Leader") && nodes.contains("w1"), "{nodes}");
+    typed(says[2]).ok();
+    typed(says[3]).ok();
+    assert_eq!(lab.leftovers(), [] as [String; 0]);
+}

@@ -1,0 +1,18 @@
+//! Clusters of real daemons: membership, services, networks and the job queue.
+#![allow(clippy::unwrap_used)] // a failure in a helper must fail the test
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod faults;
+mod images;
+mod job_users;
+mod jobs;
+mod lab;
+mod membership;
+mod overlay;
+mod service_updates;
+mod services;
+mod slurm;
+mod slurm_clients;
+mod upgrade;

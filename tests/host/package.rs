@@ -1,0 +1,159 @@
+//! The packages that `contrib/package` builds: their content, their man pages, and where the archive's installer puts
+//! the files. `tests/vm/install` installs them on a machine with systemd.
+
+use std::{fs, path::Path, process::Command};
+
+use hoist_cli::commands::job::slurm;
+
+use crate::support::{HOIST, run};
+
+/// The options for other programs' names, with the names.
+const NAMES: [(&str, &[&str]); 3] = [
+    ("docker", &["docker"]),
+    ("slurm", &slurm::NAMES),
+    ("apptainer", &["apptainer", "singularity", "run-singularity"]),
+];
+
+/// `contrib/release` links against glibc 2.28, and would fail at the end of its build.
+#[test]
+fn the_program_calls_only_what_the_oldest_c_library_has() {
+    // Returns the symbols that are not weak, each with the minor number of its version.
+    let symbols = |file: &str| -> Vec<(String, u32)> {
+        let symbol = |line: &str| {
+            let mut words = line.split_whitespace().rev();
+            let (name, version) = (words.next()?, words.next()?.trim_matches(['(', ')']));
+            Some((name.to_owned(), version.strip_prefix("GLIBC_2.")?.split('.').next()?.parse().ok()?))
+        };
+        let table = run(Command::new("objdump").args(["-T", file])).ok();
+        table.lines().filter(|line| !(line.contains("*UND*") && line.contains(" w "))).filter_map(symbol).collect()
+    };
+    // The library keeps the older versions of its functions.
+    let libraries = run(Command::new("ldd").arg(HOIST)).ok();
+    let libraries = libraries.split_whitespace().filter(|word| word.starts_with('/'));
+    let old: Vec<_> = libraries.flat_map(symbols).filter(|(_, minor)| *minor <= 28).map(|(name, _)| name).collect();
+    // Older libraries provide these in their headers or in their static part.
+    let is_elsewhere = |name: &str| {
+        name.starts_with("__isoc23_")
+            || ["stat", "fstat", "lstat", "fstatat", "mknod", "mknodat"].contains(&name.trim_end_matches("64"))
+    };
+    let mut missing = symbols(HOIST);
+    assert!(missing.iter().any(|(name, _)| name == "malloc"), "{missing:?}");
+    missing.retain(|(name, _)| !old.contains(name) && !is_elsewhere(name));
+    assert_eq!(missing, []);
+}
+
+/// One test, as making the packages takes most of the time.
+#[test]
+fn packages_have_program_units_completion_and_man_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    // Strip the debug information, as packaging it would take most of the time.
+    let program = dir.path().join("hoist");
+    run(Command::new("strip").arg("-o").arg(&program).arg(HOIST)).ok();
+    let mut package = Command::new("contrib/package");
+    package.arg(&program).arg(dir.path()).env("PACKAGE_LEVEL", "1").env("HOIST_DATA_ROOT", "/of/the/packager");
+    let made = run(&mut package).ok();
+    let packages: Vec<&str> = made.lines().collect();
+    assert_eq!(packages.len(), 9, "{made}");
+
+    let deb = |flag: &str, package: &str| run(Command::new("dpkg-deb").args([flag, package])).ok();
+    let rpm = |flag: &str, package: &str| {
+        run(Command::new("rpm").arg("--dbpath").arg(dir.path().join("db")).args(["-qp", flag, package])).ok()
+    };
+    check_format(
+        &packages[1..5],
+        |package| deb("--contents", package),
+        "zsh/vendor-completions",
+        "doc/hoist/copyright",
+    );
+    check_format(&packages[5..], |package| rpm("-lv", package), "zsh/site-functions", "licenses/hoist/LICENSE");
+    assert!(deb("--field", packages[1]).contains("\nDepends: libc6 (>= 2."));
+    assert!(rpm("--requires", packages[5]).contains("\nglibc >= 2."));
+    // rpmbuild expands macros in scripts too.
+    let setup = fs::read_to_string("contrib/setup.sh").unwrap();
+    assert_eq!(rpm("--scripts", packages[5]).matches(&setup).count(), 3);
+
+    run(Command::new("tar").args(["-xf", packages[0], "-C"]).arg(dir.path())).ok();
+    let unpacked = Path::new(packages[0].trim_end_matches(".tar.gz"));
+    check_installer(&unpacked.join("install"), &dir.path().join("root"));
+    check_man_pages(&unpacked.join("man"));
+}
+
+/// Checks the main package of a format, and its packages of names.
+fn check_format(packages: &[&str], list: impl Fn(&str) -> String, zsh: &str, licence: &str) {
+    let listed = list(packages[0]);
+    for file in [
+        "/usr/bin/hoist",
+        "/usr/lib/systemd/system/hoist.service",
+        "/usr/lib/systemd/system/hoist.socket",
+        "/usr/share/bash-completion/completions/hoist",
+        "/usr/share/man/man1/hoist.1.gz",
+        "/usr/share/man/man1/hoist-network-create.1.gz",
+        &format!("/usr/share/{zsh}/_hoist"),
+        &format!("/usr/share/{licence}"),
+    ] {
+        assert!(listed.lines().any(|line| line.ends_with(file)), "{file}: {listed}");
+    }
+    assert!(!listed.contains(" -> "), "other names are optional: {listed}");
+    for (package, (option, names)) in packages[1..].iter().zip(NAMES) {
+        assert!(package.contains(&format!("/hoist-{option}")), "{package}");
+        let listed = list(package);
+        assert_eq!(listed.matches(" -> ").count(), names.len(), "{listed}");
+        assert!(names.iter().all(|name| listed.contains(&format!("/usr/bin/{name} -> hoist\n"))), "{listed}");
+    }
+}
+
+/// Runs the archive's installer with a target directory.
+fn check_installer(installer: &Path, root: &Path) {
+    let bin = root.join("usr/local/bin");
+    // An empty directory of the distribution, and another program with one of the names.
+    fs::create_dir_all(root.join("usr/local/share/man")).unwrap();
+    fs::create_dir_all(&bin).unwrap();
+    fs::write(bin.join("squeue"), "Slurm's").unwrap();
+    let state = || run(Command::new("sh").args(["-c", "find . | sort"]).current_dir(root)).ok();
+    let install = |flags: &[&str]| run(Command::new(installer).args(flags).env("DESTDIR", root));
+    let before = state();
+    assert!(install(&["--docker", "--slurm"]).fails(1).contains("/usr/local/bin/squeue is another program"));
+    assert_eq!(state(), before);
+    install(&["--docker"]).ok();
+    install(&["--remove"]).ok();
+    assert_eq!(state(), before);
+
+    fs::remove_file(bin.join("squeue")).unwrap();
+    let before = state();
+    install(&["--docker", "--slurm", "--apptainer"]).ok();
+    // An upgrade keeps the names, and drops the pages of commands that are gone.
+    let stale = root.join("usr/local/share/man/man1/hoist-former.1.gz");
+    fs::write(&stale, "").unwrap();
+    install(&[]).ok();
+    assert!(!stale.exists() && stale.with_file_name("hoist-run.1.gz").exists());
+    let version = |name: &str| run(Command::new(bin.join(name)).arg("--version")).ok();
+    assert_eq!(version("docker"), version("hoist"));
+    assert!(version("singularity").starts_with("apptainer version "));
+    assert!(NAMES.iter().flat_map(|(_, names)| *names).all(|name| bin.join(name).exists()));
+    let unit = fs::read_to_string(root.join("etc/systemd/system/hoist.service")).unwrap();
+    assert!(unit.contains("\nExecStart=/usr/local/bin/hoist daemon --host fd://\n"), "{unit}");
+    let removed = install(&["--remove"]);
+    assert_eq!((removed.code, removed.stderr.as_str()), (0, ""));
+    assert_eq!(state(), before);
+}
+
+fn check_man_pages(pages: &Path) {
+    let shell = |line: &str| run(Command::new("sh").args(["-c", line]).env("LC_ALL", "C.UTF-8").current_dir(pages));
+    // All at once, as starting man for each of them takes too long.
+    let all = shell("zcat *.gz | MANWIDTH=80 man --warnings=w -l -");
+    assert_eq!((all.code, all.stderr.as_str()), (0, ""));
+    assert!(!all.stdout.contains("/of/the/packager"));
+    for reference in all.stdout.split_whitespace().filter_map(|word| word.strip_suffix("(1)")) {
+        assert!(pages.join(format!("{}.1.gz", reference.to_lowercase())).exists(), "{reference}");
+    }
+    let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    for command in ["run", "ps", "service create", "apptainer exec", "compose up"] {
+        let page = format!("MANWIDTH=2000 man -l hoist-{}.1.gz", command.replace(' ', "-"));
+        let page = words(&shell(&page).ok());
+        let help = run(Command::new(HOIST).env_clear().args(command.split(' ')).arg("--help")).ok();
+        // Every flag, description and example is there as it is typed.
+        for line in help.lines().filter(|line| line.starts_with(' ')) {
+            assert!(page.contains(&words(&line.replace('…', "..."))), "{command}: {line}\n{page}");
+        }
+    }
+}

@@ -1,0 +1,367 @@
+//! Checks the code's structure: which crate may import which, and which crates may contain `unsafe`.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+/// The crate that every crate may import.
+const TOOLBOX: &str = "hoist-toolbox";
+
+/// Hoist's crates, each with the other crates of Hoist that it may import. Imports only go from upper to lower layers.
+const HOUSE: &[(&str, &[&str])] = &[
+    ("hoist-macros", &[]),
+    (TOOLBOX, &["hoist-macros"]),
+    ("hoist-proto", &[]),
+    ("hoist-oci", &["hoist-proto"]),
+    ("hoist-compose", &["hoist-proto"]),
+    ("hoist-link", &["hoist-proto"]),
+    ("hoist-template", &[]),
+    ("hoist-store", &["hoist-proto"]),
+    ("hoist-raft", &["hoist-proto", "hoist-store"]),
+    ("hoist-choice", &["hoist-proto"]),
+    ("hoist-scheduler", &["hoist-proto", "hoist-store", "hoist-choice"]),
+    ("hoist-queue", &["hoist-proto", "hoist-choice"]),
+    ("hoist-runtime", &["hoist-proto"]),
+    ("hoist-image", &["hoist-proto", "hoist-oci"]),
+    ("hoist-network", &["hoist-proto"]),
+    ("hoist-volume", &["hoist-proto"]),
+    ("hoist-build", &["hoist-proto", "hoist-oci"]),
+    ("hoist-device", &["hoist-proto", "hoist-choice"]),
+    (
+        "hoist-engine",
+        &[
+            "hoist-proto",
+            "hoist-runtime",
+            "hoist-image",
+            "hoist-build",
+            "hoist-network",
+            "hoist-volume",
+            "hoist-device",
+        ],
+    ),
+    (
+        "hoist-manager",
+        &[
+            "hoist-proto",
+            "hoist-choice",
+            "hoist-compose",
+            "hoist-link",
+            "hoist-store",
+            "hoist-raft",
+            "hoist-scheduler",
+            "hoist-queue",
+        ],
+    ),
+    ("hoist-apptainer", &["hoist-image", "hoist-device"]),
+    ("hoist-docker", &["hoist-proto", "hoist-image", "hoist-build"]),
+    (
+        "hoist-cluster",
+        &["hoist-proto", "hoist-link", "hoist-manager", "hoist-raft", "hoist-agent", "hoist-engine", "hoist-image"],
+    ),
+    (
+        "hoist-api",
+        &[
+            "hoist-docker",
+            "hoist-cluster",
+            "hoist-proto",
+            "hoist-link",
+            "hoist-manager",
+            "hoist-store",
+            "hoist-raft",
+            "hoist-engine",
+            "hoist-runtime",
+            "hoist-image",
+            "hoist-network",
+            "hoist-volume",
+            "hoist-build",
+            "hoist-device",
+        ],
+    ),
+    // It shows what the API's handlers know, and reads compose files again to bring projects up.
+    (
+        "hoist-dashboard",
+        &[
+            "hoist-api",
+            "hoist-compose",
+            "hoist-docker",
+            "hoist-cluster",
+            "hoist-proto",
+            "hoist-link",
+            "hoist-manager",
+            "hoist-store",
+            "hoist-raft",
+            "hoist-engine",
+            "hoist-runtime",
+            "hoist-image",
+            "hoist-network",
+            "hoist-volume",
+            "hoist-build",
+            "hoist-device",
+        ],
+    ),
+    ("hoist-args", &["hoist-proto"]),
+    // The command line knows the API's types, but not the server.
+    ("hoist-cli-base", &["hoist-args", "hoist-docker", "hoist-proto", "hoist-template", "hoist-runtime"]),
+    ("hoist-cli-engine", &["hoist-args", "hoist-cli-base", "hoist-docker", "hoist-proto", "hoist-image"]),
+    (
+        "hoist-cli-compose",
+        &[
+            "hoist-args",
+            "hoist-cli-base",
+            "hoist-cli-engine",
+            "hoist-docker",
+            "hoist-proto",
+            "hoist-compose",
+            "hoist-manager",
+            "hoist-image",
+            "hoist-build",
+        ],
+    ),
+    (
+        "hoist-cli-cluster",
+        &[
+            "hoist-args",
+            "hoist-cli-base",
+            "hoist-docker",
+            "hoist-proto",
+            "hoist-link",
+            "hoist-runtime",
+            "hoist-network",
+        ],
+    ),
+    (
+        "hoist-cli",
+        &[
+            "hoist-apptainer",
+            "hoist-args",
+            "hoist-cli-base",
+            "hoist-cli-engine",
+            "hoist-cli-compose",
+            "hoist-cli-cluster",
+            "hoist-docker",
+            "hoist-proto",
+            "hoist-compose",
+            "hoist-manager",
+            "hoist-runtime",
+        ],
+    ),
+    (
+        "hoist-agent",
+        &[
+            "hoist-proto",
+            "hoist-engine",
+            "hoist-image",
+            "hoist-build",
+            "hoist-network",
+            "hoist-volume",
+            "hoist-runtime",
+        ],
+    ),
+    // It runs the real agent on machines without an engine.
+    ("hoist-simulation", &["hoist-proto", "hoist-store", "hoist-raft", "hoist-manager", "hoist-agent"]),
+];
+
+/// The crates that call the kernel directly. All others forbid `unsafe`; the binary needs it for the programs that run
+/// inside containers.
+const UNSAFE_ALLOWED: &[&str] =
+    &["hoist-runtime", "hoist-image", "hoist-network", "hoist-device", "hoist-apptainer", "hoist"];
+
+fn metadata() -> serde_json::Value {
+    let output = Command::new(env!("CARGO"))
+        .args(["metadata", "--no-deps", "--format-version=1", "--offline"])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .expect("cargo runs");
+    assert!(output.status.success(), "cargo metadata: {}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).expect("cargo metadata prints JSON")
+}
+
+/// With a second binary `cargo run` would not know which one to run.
+#[test]
+fn there_is_one_binary() {
+    let metadata = metadata();
+    let targets =
+        metadata["packages"].as_array().unwrap().iter().flat_map(|package| package["targets"].as_array().unwrap());
+    let binaries = targets.filter(|target| target["kind"].as_array().unwrap().iter().any(|kind| kind == "bin"));
+    assert_eq!(binaries.map(|target| target["name"].as_str().unwrap()).collect::<Vec<_>>(), ["hoist"]);
+}
+
+#[test]
+fn imports_run_down_only() {
+    let house: BTreeMap<&str, &[&str]> = HOUSE.iter().copied().collect();
+    let mut wrong = Vec::new();
+    for package in metadata()["packages"].as_array().unwrap() {
+        let name = package["name"].as_str().unwrap();
+        if name == "hoist" {
+            continue;
+        }
+        let Some(allowed) = house.get(name) else {
+            wrong.push(format!("{name} has no floor in the house"));
+            continue;
+        };
+        for dependency in package["dependencies"].as_array().unwrap() {
+            let import = dependency["name"].as_str().unwrap();
+            let for_tests = dependency["kind"].as_str() == Some("dev");
+            if import.starts_with("hoist") && import != TOOLBOX && !for_tests && !allowed.contains(&import) {
+                wrong.push(format!("{name} may not import {import}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn unsafe_stays_where_the_kernel_interface_is() {
+    let mut wrong = Vec::new();
+    for package in metadata()["packages"].as_array().unwrap() {
+        let name = package["name"].as_str().unwrap();
+        if UNSAFE_ALLOWED.contains(&name) {
+            continue;
+        }
+        let root = Path::new(package["manifest_path"].as_str().unwrap()).with_file_name("src").join("lib.rs");
+        let text = std::fs::read_to_string(&root).unwrap();
+        if !text.contains("#![forbid(unsafe_code)]") {
+            wrong.push(format!("{name} does not forbid unsafe code"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Crates whose name in the code differs from the package's.
+const RENAMED: &[(&str, &str)] = &[("hcl-rs", "hcl")];
+
+/// An unused dependency costs build time.
+#[test]
+fn dependencies_are_used() {
+    let mut unused = Vec::new();
+    for package in metadata()["packages"].as_array().unwrap() {
+        let directory = Path::new(package["manifest_path"].as_str().unwrap()).parent().unwrap();
+        let code = |places: &[&str]| places.iter().map(|place| sources(&directory.join(place))).collect::<String>();
+        let product = code(&["src"]);
+        // Only generated code uses these.
+        let generated = if product.contains("include_proto!") { "prost tonic_prost" } else { "" };
+        for dependency in package["dependencies"].as_array().unwrap() {
+            let name = dependency["name"].as_str().unwrap();
+            let name = dependency["rename"].as_str().unwrap_or(name);
+            let word = RENAMED.iter().find(|(package, _)| *package == name).map_or(name, |(_, word)| word);
+            let word = word.replace('-', "_");
+            let code = match dependency["kind"].as_str() {
+                Some("build") => code(&["build.rs"]),
+                Some("dev") => product.clone() + &code(&["tests", "examples", "benches", "fuzz/src"]),
+                _ => product.clone() + generated,
+            };
+            if !code.split(|c: char| !c.is_alphanumeric() && c != '_').any(|found| found == word) {
+                unused.push(format!("{} does not use {name}", package["name"].as_str().unwrap()));
+            }
+        }
+    }
+    assert!(unused.is_empty(), "{}", unused.join("\n"));
+}
+
+/// Returns the text of a file, or of all Rust files in a directory.
+fn sources(path: &Path) -> String {
+    files(path).into_iter().map(|(_, text)| text).collect()
+}
+
+/// Returns a file, or all Rust files in a directory, with their text.
+fn files(path: &Path) -> Vec<(PathBuf, String)> {
+    if path.is_file() {
+        return vec![(path.to_owned(), std::fs::read_to_string(path).unwrap())];
+    }
+    let entries = std::fs::read_dir(path).into_iter().flatten().map(|entry| entry.unwrap().path());
+    entries
+        .filter(|path| path.is_dir() || path.extension().is_some_and(|end| end == "rs"))
+        .flat_map(|path| files(&path))
+        .collect()
+}
+
+/// Returns the source files of all crates that have a matching line, relative to the repository's root.
+fn places_of(line: impl Fn(&str) -> bool) -> Vec<String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let packages = metadata()["packages"].as_array().unwrap().clone();
+    let sources = packages
+        .iter()
+        .flat_map(|package| files(&Path::new(package["manifest_path"].as_str().unwrap()).with_file_name("src")));
+    let found = sources.filter(|(_, code)| code.lines().any(&line));
+    let mut found: Vec<String> =
+        found.map(|(path, _)| path.strip_prefix(root).unwrap().to_str().unwrap().to_owned()).collect();
+    found.sort();
+    found
+}
+
+/// Code that must exist only once: its description, a text that every copy would contain, and its file.
+const ONCE: &[(&str, &str, &str)] = &[
+    ("the label of a Compose project", "\"com.docker.compose.project\"", "proto/src/label.rs"),
+    ("a blocking call that passes panics on", ".try_into_panic()", "toolbox/src/blocking.rs"),
+    ("the units of durations", "\"us\" |", "toolbox/src/unit/duration.rs"),
+    ("the units of sizes", "\"gb\" | \"gib\"", "toolbox/src/unit/bytes.rs"),
+    ("a TLS check that accepts any certificate", "ServerCertVerified::assertion()", "toolbox/src/tls.rs"),
+];
+
+#[test]
+fn each_tool_is_defined_once() {
+    for (what, text, home) in ONCE {
+        assert_eq!(places_of(|line| line.contains(text)), [*home], "{what}");
+    }
+}
+
+/// The agent knows the engine by two traits only, so that the simulation can run the real agent without one.
+#[test]
+fn only_one_folder_of_the_agent_knows_the_engine() {
+    const ENGINE: &[&str] = &["hoist_engine", "hoist_image", "hoist_network", "hoist_volume"];
+    let mut users = places_of(|line| ENGINE.iter().any(|name| line.contains(name)));
+    users.retain(|file| file.starts_with("agent/src/"));
+    assert!(!users.is_empty(), "the agent uses the engine");
+    users.retain(|file| !file.starts_with("agent/src/engine/"));
+    assert!(users.is_empty(), "outside agent/src/engine: {users:?}");
+}
+
+/// A route outside the table would not say which node answers it. The exchange of images between nodes is not part of
+/// the API.
+#[test]
+fn routes_are_in_the_table() {
+    let routers: Vec<String> =
+        places_of(|line| line.contains(".route(")).into_iter().filter(|file| file.starts_with("api/")).collect();
+    assert_eq!(routers, ["api/src/peers.rs", "api/src/routes.rs"]);
+}
+
+/// Places where the command line reads JSON that is not a response of the API: its own files, those that users write,
+/// and what other programs print.
+const OWN_FILES: &[&str] = &[
+    "cli/compose/src/build/",
+    "cli/compose/src/compose/providers.rs",
+    "cli/compose/src/compose/remote.rs",
+    "cli/cluster/src/lab/state.rs",
+    "cli/engine/src/manifest/store.rs",
+    "cli/base/src/contexts/",
+    "cli/base/src/credentials.rs",
+    "cli/base/src/credentials/",
+    "cli/src/preferences.rs",
+];
+
+#[test]
+fn the_command_line_reads_the_api_s_own_types() {
+    let mut readers = places_of(|line| line.trim_start().starts_with("#[derive(") && line.contains("Deserialize"));
+    readers.retain(|file| file.starts_with("cli/") && !OWN_FILES.iter().any(|own| file.starts_with(own)));
+    assert!(readers.is_empty(), "types of answers belong in api/types/src/dto: {readers:?}");
+}
+
+/// The page that introduces newcomers to the code must name existing files.
+#[test]
+fn the_architecture_page_is_up_to_date() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let page = std::fs::read_to_string(root.join("docs/architecture.md")).unwrap();
+    let (_, table) = page.split_once("\n## Where is").expect("the page has its table");
+    let files: Vec<&str> = table.split('`').filter(|word| word.ends_with(".rs")).collect();
+    assert!(files.len() > 10, "the table names files: {files:?}");
+    let missing: Vec<&&str> = files.iter().filter(|file| !root.join(file).is_file()).collect();
+    assert!(missing.is_empty(), "docs/architecture.md names files that are gone: {missing:?}");
+    for package in metadata()["packages"].as_array().unwrap() {
+        let directory = Path::new(package["manifest_path"].as_str().unwrap()).parent().unwrap();
+        let name =
+            directory.strip_prefix(root).unwrap().iter().next_back().map_or("src", |name| name.to_str().unwrap());
+        assert!(page.contains(name), "docs/architecture.md says nothing of {name}");
+    }
+}

@@ -1,0 +1,7 @@
+//! Checks of the repository itself: its structure, its generated code and its fuzz targets.
+#![allow(clippy::unwrap_used)] // a failure in a helper must fail the test
+
+mod crates;
+mod fuzz;
+mod generated;
+mod modules;

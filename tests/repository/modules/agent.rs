@@ -1,0 +1,229 @@
+//! The parts of the agent that run on every machine. Each module only uses those above it.
+
+use super::Rooms;
+
+/// Pulls, stores, mounts and pushes images.
+const IMAGE: Rooms = Rooms {
+    name: "image",
+    folder: "agent/image/src",
+    layered: true,
+    table: &[
+        ("progress", &[]),
+        ("reference", &[]),
+        ("tarball", &[]),
+        ("unpack", &["tarball"]),
+        ("error", &["reference", "unpack"]),
+        ("archive", &["error", "tarball", "unpack"]),
+        ("blocking", &["error"]),
+        ("options", &["error", "reference"]),
+        ("overlay", &["error"]),
+        ("pipeline", &["tarball", "unpack"]),
+        ("quota", &["error"]),
+        ("store", &["blocking", "error", "unpack"]),
+        ("registry", &["blocking", "error", "options", "progress", "reference", "store"]),
+        (
+            "images",
+            &[
+                "archive",
+                "blocking",
+                "error",
+                "options",
+                "overlay",
+                "pipeline",
+                "progress",
+                "quota",
+                "reference",
+                "registry",
+                "store",
+                "tarball",
+                "unpack",
+            ],
+        ),
+    ],
+};
+
+/// Builds images from Dockerfiles.
+const BUILD: Rooms = Rooms {
+    name: "build",
+    folder: "agent/build/src",
+    layered: true,
+    table: &[
+        ("dockerfile", &[]),
+        ("error", &["dockerfile"]),
+        ("tree", &["dockerfile", "error"]),
+        ("event", &["dockerfile"]),
+        ("logins", &["error"]),
+        ("request", &["dockerfile", "error", "logins"]),
+        ("worker", &["error", "event", "logins", "request"]),
+        ("git", &["dockerfile", "error", "request"]),
+        ("graph", &["dockerfile", "error", "git", "request", "tree", "worker"]),
+        ("result", &[]),
+        ("cache", &["error", "result", "tree", "worker"]),
+        ("bases", &["error", "event", "graph", "request", "worker"]),
+        ("context", &["dockerfile"]),
+        ("portable", &["error", "event", "request", "worker"]),
+        ("solve", &["cache", "dockerfile", "error", "event", "git", "graph", "portable", "request", "tree", "worker"]),
+        ("attest", &["cache", "error", "graph", "request", "solve", "tree", "worker"]),
+        ("export", &["attest", "cache", "error", "event", "portable", "request", "result", "solve", "tree", "worker"]),
+        (
+            "builder",
+            &[
+                "bases",
+                "cache",
+                "dockerfile",
+                "error",
+                "event",
+                "export",
+                "graph",
+                "portable",
+                "request",
+                "result",
+                "solve",
+                "worker",
+            ],
+        ),
+    ],
+};
+
+/// Connects containers.
+const NETWORK: Rooms = Rooms {
+    name: "network",
+    folder: "agent/network/src",
+    layered: true,
+    table: &[
+        ("ident", &[]),
+        ("key", &[]),
+        ("mac", &["ident"]),
+        ("netns", &[]),
+        ("port_range", &[]),
+        ("subnet", &[]),
+        ("error", &["mac", "port_range", "subnet"]),
+        ("model", &["key", "mac", "subnet"]),
+        ("files", &["model"]),
+        ("netlink", &["mac", "model", "subnet"]),
+        ("options", &["port_range", "subnet"]),
+        ("ipam", &["error", "ident", "model", "options", "subnet"]),
+        ("secure", &["ident", "key", "netlink", "netns"]),
+        ("settings", &["error"]),
+        ("store", &["error", "model"]),
+        ("uplink", &["mac", "netlink"]),
+        ("firewall", &["files", "mac", "netlink", "subnet", "uplink"]),
+        ("dns", &["error", "files", "firewall", "model", "netns", "options", "store"]),
+        ("lab", &["firewall", "mac", "netlink", "netns", "subnet"]),
+        ("place", &["netns", "uplink"]),
+        ("ports", &["error", "ipam", "place", "port_range"]),
+        ("sandbox", &["dns", "ident", "netlink", "netns"]),
+        (
+            "core",
+            &[
+                "dns", "error", "firewall", "ident", "ipam", "key", "mac", "model", "netlink", "netns", "options",
+                "place", "ports", "sandbox", "secure", "settings", "store", "uplink",
+            ],
+        ),
+        (
+            "networks",
+            &["core", "dns", "error", "files", "firewall", "key", "model", "netlink", "options", "place", "uplink"],
+        ),
+    ],
+};
+
+/// Containers as users know them.
+const ENGINE: Rooms = Rooms {
+    name: "engine",
+    folder: "agent/engine/src",
+    layered: true,
+    table: &[
+        ("apparmor", &[]),
+        ("error", &[]),
+        ("events", &[]),
+        ("metrics", &[]),
+        ("model", &[]),
+        ("files", &["error", "model"]),
+        ("observe", &["error", "model"]),
+        ("record", &["error", "model"]),
+        ("logging", &["error", "record"]),
+        ("rootfs", &["error", "model"]),
+        ("runtimes", &["error"]),
+        ("secrets", &[]),
+        ("selinux", &["error", "model"]),
+        ("spec", &["apparmor", "error", "model", "record", "rootfs"]),
+        ("defaults", &["error", "logging", "spec"]),
+        ("io", &["spec"]),
+        ("container", &["error", "events", "io", "logging", "model", "record"]),
+        ("streams", &[]),
+        ("wide", &[]),
+        ("inner", &["container", "defaults", "events", "io", "metrics", "runtimes", "secrets", "selinux", "wide"]),
+        ("attach", &["error", "inner", "io", "model", "streams"]),
+        ("build", &["apparmor", "error", "inner", "io", "model", "record", "rootfs", "selinux", "spec", "streams"]),
+        ("commit", &["error", "inner", "model"]),
+        ("copy", &["container", "error", "files", "inner", "model"]),
+        ("exec", &["apparmor", "container", "error", "inner", "io", "model", "record", "rootfs", "spec", "streams"]),
+        ("care", &["container", "error", "exec", "inner", "model"]),
+        ("links", &["container", "error", "inner", "record"]),
+        (
+            "lifecycle",
+            &[
+                "apparmor",
+                "container",
+                "error",
+                "events",
+                "inner",
+                "io",
+                "links",
+                "logging",
+                "model",
+                "record",
+                "rootfs",
+                "runtimes",
+                "selinux",
+                "spec",
+                "wide",
+            ],
+        ),
+        (
+            "engine",
+            &[
+                "apparmor",
+                "build",
+                "container",
+                "error",
+                "events",
+                "files",
+                "inner",
+                "io",
+                "lifecycle",
+                "links",
+                "logging",
+                "metrics",
+                "model",
+                "runtimes",
+                "secrets",
+                "selinux",
+                "streams",
+                "wide",
+            ],
+        ),
+        ("logs", &["container", "engine", "error", "inner", "io", "model", "streams"]),
+        ("query", &["container", "error", "inner", "lifecycle", "model", "observe", "record"]),
+    ],
+};
+
+#[test]
+fn the_image_store_s_modules_are_in_layers() {
+    IMAGE.check();
+}
+
+#[test]
+fn the_builder_s_modules_are_in_layers() {
+    BUILD.check();
+}
+
+#[test]
+fn the_network_s_modules_are_in_layers() {
+    NETWORK.check();
+}
+
+#[test]
+fn the_engine_s_modules_are_in_layers() {
+    ENGINE.check();
+}

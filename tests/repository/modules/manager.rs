@@ -1,0 +1,93 @@
+//! The control plane. Its loops (`orchestrator`, `queue`, `allocator` and `scheduler`) and its API (`control`) share
+//! only the store and the modules above them in the table, which answer questions about what the store has.
+
+use super::Rooms;
+
+const MANAGER: Rooms = Rooms {
+    name: "manager",
+    folder: "manager/src",
+    layered: true,
+    table: &[
+        ("caller", &[]),
+        ("device_use", &[]),
+        ("error", &[]),
+        ("hash", &[]),
+        ("images", &[]),
+        ("marks", &[]),
+        ("progress", &[]),
+        ("retry", &[]),
+        ("sweep", &[]),
+        ("protocol_version", &["retry", "sweep"]),
+        // Questions about the tables.
+        ("networks", &["hash"]),
+        ("tasks", &["marks", "networks"]),
+        ("jobs", &["protocol_version"]),
+        ("placement", &["marks", "tasks"]),
+        // The loops.
+        ("allocator", &["networks", "retry", "sweep", "tasks"]),
+        ("orchestrator", &["hash", "marks", "placement", "retry", "sweep", "tasks"]),
+        ("queue", &["device_use", "hash", "images", "jobs", "retry", "sweep", "tasks"]),
+        ("scheduler", &["placement", "retry", "sweep"]),
+        // Several managers.
+        ("leader", &["error"]),
+        ("peers", &["caller", "sweep"]),
+        ("members", &["peers", "protocol_version"]),
+        ("ca", &["caller", "leader", "members", "peers", "protocol_version", "retry", "sweep"]),
+        // What others call.
+        (
+            "dispatcher",
+            &[
+                "ca",
+                "caller",
+                "device_use",
+                "leader",
+                "networks",
+                "peers",
+                "progress",
+                "protocol_version",
+                "retry",
+                "sweep",
+                "tasks",
+            ],
+        ),
+        (
+            "control",
+            &[
+                "ca",
+                "hash",
+                "images",
+                "jobs",
+                "marks",
+                "networks",
+                "placement",
+                "progress",
+                "protocol_version",
+                "tasks",
+            ],
+        ),
+        ("backup", &["ca", "control"]),
+        (
+            "manager",
+            &[
+                "allocator",
+                "ca",
+                "control",
+                "dispatcher",
+                "error",
+                "leader",
+                "members",
+                "orchestrator",
+                "peers",
+                "progress",
+                "protocol_version",
+                "queue",
+                "scheduler",
+            ],
+        ),
+    ],
+};
+
+#[test]
+fn the_manager_s_modules_are_apart() {
+    MANAGER.check();
+}
