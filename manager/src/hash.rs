@@ -1,7 +1,7 @@
 //! Digests that decide whether a task has to be replaced.
 
 use hoist_proto::spec::ServiceSpec;
-use sha2::{Digest, Sha256};
+use hoist_toolbox::json::digest;
 
 /// Returns the digest of those parts of a service's definition whose change replaces its tasks.
 ///
@@ -30,10 +30,4 @@ pub(crate) fn spec_hash(spec: &ServiceSpec) -> String {
             &task.bound_to,
         )),
     }
-}
-
-/// SHA-256 of a value's JSON, in hexadecimal.
-pub(crate) fn digest(value: &impl serde::Serialize) -> String {
-    let json = serde_json::to_vec(value).expect("records have string keys and memory takes the bytes");
-    hoist_toolbox::hex(&Sha256::digest(json))
 }

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use hoist_compose::LoadOptions;
+use hoist_convert::{Desired, Inputs, convert};
 use hoist_proto::{
     clock::ManualClock,
     id::{ClusterId, NodeId},
@@ -17,7 +18,6 @@ use crate::{
     allocator,
     control::{
         ControlError,
-        convert::{Desired, Inputs, convert},
         plan::{Known, plan},
     },
     orchestrator, scheduler,

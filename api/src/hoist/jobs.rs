@@ -6,9 +6,9 @@ use axum::{
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode},
 };
-use hoist_manager::control::Started;
 use hoist_proto::spec::{
-    Cron, CronSpec, Job, JobChange, JobRequest, JobSpec, QueueNode, QueueSpec, Submitted, Task, UsageRow,
+    Cron, CronSpec, Job, JobChange, JobRequest, JobSpec, JobStartProgress, QueueNode, QueueSpec, Submitted, Task,
+    UsageRow,
 };
 
 use crate::json::Json;
@@ -68,7 +68,7 @@ pub async fn start(
     peer: Peer,
     Path(name): Path<String>,
     params: Params,
-) -> Result<Json<Started>, ApiError> {
+) -> Result<Json<JobStartProgress>, ApiError> {
     let told = params.text("reason").unwrap_or_default();
     Ok(Json(state.control()?.wait_for_start(&peer.caller(), &name, told).await?))
 }

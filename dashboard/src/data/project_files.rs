@@ -4,7 +4,7 @@ use std::path::Path;
 
 use hoist_api::error::ApiError;
 use hoist_compose::{ConfigFile, LoadOptions, load};
-use hoist_manager::control::{own_paths, read_files};
+use hoist_convert::{own_paths, read_files};
 use hoist_proto::spec::{PullPolicy, UpOptions, UpRequest};
 use hoist_toolbox::blocking;
 use hoist_toolbox::json;

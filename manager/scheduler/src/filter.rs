@@ -7,7 +7,7 @@ use hoist_proto::{
     unit,
 };
 
-use crate::{Needs, NodeState, constraint::same_architecture, device};
+use crate::{Needs, NodeState, device};
 
 /// One condition.
 pub(crate) struct Filter {
@@ -156,4 +156,16 @@ impl fmt::Display for Unsuitable {
         }
         write!(f, "no suitable node ({})", self.reasons.join(", "))
     }
+}
+
+/// Compares architectures, for which images and the kernel use different names.
+fn same_architecture(left: &str, right: &str) -> bool {
+    fn plain(name: &str) -> &str {
+        match name {
+            "x86_64" => "amd64",
+            "aarch64" => "arm64",
+            other => other,
+        }
+    }
+    plain(left) == plain(right)
 }

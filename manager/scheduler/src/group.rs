@@ -10,11 +10,10 @@ use std::{
     sync::Arc,
 };
 
-use hoist_proto::spec::PlacementStrategy;
+use hoist_proto::spec::{Node, NodeAttribute, PlacementStrategy};
 
 use crate::{
     Needs, NodeState,
-    constraint::{Key, attribute},
     filter::{FILTERS, Kind, first_failed},
 };
 
@@ -92,7 +91,7 @@ impl Group {
         let Some(key) = self.needs.spread.get(level) else {
             return Branch::Leaf(fit.iter().map(|index| Reverse(self.score(nodes, *index))).collect());
         };
-        let key = Key::parse(key);
+        let key = NodeAttribute::parse(key);
         let mut by_value: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
         for index in fit {
             let value = key.as_ref().map_or("", |key| key.of(&nodes[*index as usize].node));
@@ -178,4 +177,9 @@ impl Group {
             heap.push(Reverse(score));
         }
     }
+}
+
+/// Returns the value of a node's attribute, for spreading tasks; `None` if the key is unknown.
+fn attribute(key: &str, node: &Node) -> Option<String> {
+    NodeAttribute::parse(key).map(|key| key.of(node).to_owned())
 }

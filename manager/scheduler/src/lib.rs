@@ -12,7 +12,6 @@
 //! be simulated, fuzzed and measured separately.
 #![forbid(unsafe_code)]
 
-mod constraint;
 mod device;
 mod explain;
 mod filter;
@@ -20,7 +19,6 @@ mod group;
 mod needs;
 mod snapshot;
 
-pub use constraint::{Constraint, InvalidConstraint};
 pub use device::{faulty_device, holds_devices, never_met};
 pub use explain::{Candidate, Explanation, Refusal};
 pub use filter::Unsuitable;

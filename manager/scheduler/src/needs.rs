@@ -1,8 +1,6 @@
 //! A task's requirements for its node, parsed only once for all tasks with the same definition.
 
-use hoist_proto::spec::{DeviceRequest, PlacementStrategy, Protocol, PublishMode, Task};
-
-use crate::Constraint;
+use hoist_proto::spec::{Constraint, DeviceRequest, PlacementStrategy, Protocol, PublishMode, Task};
 
 /// A task's requirements for its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]

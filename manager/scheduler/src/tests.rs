@@ -1,13 +1,13 @@
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
     spec::{
-        Availability, DeviceFacts, DeviceKind, DeviceRequest, LocalHold, Meta, Node, NodeDescription, NodeDevice,
-        NodeSpec, NodeState, NodeStatus, PortSpec, PublishMode, Task, TaskSpec, TaskState, TaskStatus,
+        Availability, Constraint, DeviceFacts, DeviceKind, DeviceRequest, LocalHold, Meta, Node, NodeDescription,
+        NodeDevice, NodeSpec, NodeState, NodeStatus, PortSpec, PublishMode, Task, TaskSpec, TaskState, TaskStatus,
     },
 };
 use proptest::prelude::*;
 
-use crate::{Constraint, Snapshot, faulty_device, never_met};
+use crate::{Snapshot, faulty_device, never_met};
 
 fn node(hostname: &str) -> Node {
     Node {

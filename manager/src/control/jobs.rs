@@ -6,12 +6,11 @@ mod nodes;
 use std::sync::Arc;
 
 use hoist_proto::spec::{
-    Caller, DeviceUse, FileContent, Job, JobChange, JobRequest, JobSpec, JobState, JobStatus, Queue, QueueSpec, RunAs,
-    Submitted, Task, TaskState, UsageRow,
+    Caller, DeviceUse, FileContent, Job, JobChange, JobRequest, JobSpec, JobStartProgress, JobState, JobStatus, Queue,
+    QueueSpec, RunAs, Submitted, Task, TaskState, UsageRow,
 };
 use hoist_proto::{clock::Timestamp, id::JobId, protocol::Protocol};
 use hoist_store::{Tables, Tx, Wake};
-use serde::Deserialize;
 
 pub(super) use confine::confine;
 
@@ -23,16 +22,6 @@ use crate::{
     protocol_version,
     tasks::node_name,
 };
-
-/// The progress of a job's start.
-#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, Deserialize)]
-#[serde(default)]
-pub struct Started {
-    pub state: JobState,
-    pub reason: String,
-    /// The container of the job's first task.
-    pub container: Option<String>,
-}
 
 impl From<Refusal> for ControlError {
     fn from(refusal: Refusal) -> Self {
@@ -245,7 +234,12 @@ impl Control {
     /// # Errors
     /// Fails if there is no such job.
     #[hoist_toolbox::boxed]
-    pub async fn wait_for_start(&self, caller: &Caller, name: &str, told: &str) -> Result<Started, ControlError> {
+    pub async fn wait_for_start(
+        &self,
+        caller: &Caller,
+        name: &str,
+        told: &str,
+    ) -> Result<JobStartProgress, ControlError> {
         let look = |tables: &Tables| {
             let Some(job) = find(tables, caller, name)?.into_iter().next() else {
                 return Err(ControlError::NoSuchJob(name.to_owned()));
@@ -260,7 +254,7 @@ impl Control {
             let quick = status.state == JobState::Running
                 && status.started.is_some_and(|started| now.duration_since(started) < SLOW);
             let reason = if quick { String::new() } else { status.reason };
-            Ok(Started { state: status.state, reason, container })
+            Ok(JobStartProgress { state: status.state, reason, container })
         };
         let (mut now, mut watch) = self.inner.store.watch(look);
         loop {
@@ -470,9 +464,4 @@ fn find(tables: &Tables, caller: &Caller, name: &str) -> Result<Vec<Arc<Job>>, C
         return Err(ControlError::Conflict(format!("several jobs are called {name:?}: {}", numbers.join(", "))));
     }
     Ok(found)
-}
-
-/// Returns when the job's time is up, if it runs and has a limit.
-pub fn ends_by(job: &Job) -> Option<Timestamp> {
-    job.status.started?.checked_add(job.spec.time_limit?).ok()
 }

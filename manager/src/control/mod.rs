@@ -1,12 +1,11 @@
 //! The control plane's API for clients.
 //!
-//! [`Control`] is the entry point. A request about a project is first converted to records ([`convert`]). The
+//! [`Control`] is the entry point. A request about a project is first converted to records (`hoist-convert`). The
 //! difference from the current state is planned by a pure function, whose result can be printed; it is written in one
 //! transaction, and watched until it has succeeded or failed.
 
 mod api;
 mod cluster;
-pub(crate) mod convert;
 mod counts;
 mod crons;
 mod devices;
@@ -26,17 +25,14 @@ mod watch;
 pub use api::{Control, EventStream};
 pub(crate) use cluster::drop_managers_but;
 pub use cluster::{Opened, Tokens};
-pub use convert::{OneOff, one_off};
 pub use counts::Census;
 pub use error::ControlError;
 pub use files::{FileChange, StoredFile};
 pub use hoist_scheduler::Explanation;
-pub use jobs::{Started, ends_by};
 pub use limits::MOST_TASKS;
-pub use operations::{own_paths, read_files};
 pub use services::{RegistryAuthFrom, ServiceChange};
 
 pub use crate::{
     images::{ImageSource, NoImages, Wanted},
-    jobs::{MOST_IN_ARRAY, MOST_IN_JOB},
+    jobs::MOST_IN_JOB,
 };

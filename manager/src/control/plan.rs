@@ -9,6 +9,7 @@ mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hoist_convert::{Desired, pre_start};
 use hoist_proto::{
     id::{ConfigId, NodeId, SecretId, ServiceId, TaskId},
     spec::{
@@ -18,10 +19,7 @@ use hoist_proto::{
 };
 use hoist_store::{Index, StoreError, Tables, Tx};
 
-use super::{
-    ControlError,
-    convert::{Desired, pre_start},
-};
+use super::ControlError;
 
 /// The writes of a plan, in the order in which they are made.
 #[derive(Debug, Default)]

@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use hoist_proto::{
     protocol::Protocol,
     signal::Signal,
-    spec::{Caller, JobCondition, JobLayout, JobSpec, PartitionSpec, QueueSpec},
+    spec::{Caller, Constraint, JobCondition, JobLayout, JobSpec, PartitionSpec, QueueSpec},
     unit,
 };
 use hoist_queue::Never;
-use hoist_scheduler::Constraint;
 use hoist_store::{Tables, Tx};
 
 use super::{Refusal, View, is_admin};

@@ -1,12 +1,10 @@
 //! Limits the number and the size of jobs: a request that is too large is refused before anything is created for it.
 
-use hoist_proto::spec::ArrayRequest;
+use hoist_proto::spec::{ArrayRequest, MOST_IN_ARRAY};
 use hoist_store::Tables;
 
 use super::Refusal;
 
-/// The most jobs of one array.
-pub const MOST_IN_ARRAY: u32 = 100_000;
 /// The most tasks of one job, which start together.
 pub const MOST_IN_JOB: u32 = 20_000;
 /// The most jobs that can wait and run at once.

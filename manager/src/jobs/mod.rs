@@ -29,7 +29,7 @@ pub(crate) use cron::read_schedule;
 pub(crate) use depend::{Depends, Others};
 pub(crate) use end::{Ended, close, close_used, count, drop_service, end};
 pub(crate) use hoist_proto::label::JOB;
-pub use limits::{MOST_IN_ARRAY, MOST_IN_JOB};
+pub use limits::MOST_IN_JOB;
 pub(crate) use refusal::Refusal;
 pub(crate) use submit::{is_admin, owner, queue, sees, submit};
 pub(crate) use view::View;

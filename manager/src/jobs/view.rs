@@ -10,15 +10,15 @@ use hoist_proto::{
     id::{JobId, NodeId},
     protocol::Protocol,
     spec::{
-        AssignedDevice, Availability, DeviceRequest, Job, JobLayout, JobSpec, JobState, Node, NodeState, PartitionSpec,
-        Queue, QueueSpec, Task,
+        AssignedDevice, Availability, Constraint, DeviceRequest, Job, JobLayout, JobSpec, JobState, Node, NodeState,
+        PartitionSpec, Queue, QueueSpec, Task,
     },
 };
 use hoist_queue::{
     Account, Amount, Array, Booking, Input, Lab, Millis, Never, Partition, Placement, Policy, Preemption, Quota,
     Quotas, Room, Running, Shape, Spread, Usages, Waiting, never,
 };
-use hoist_scheduler::{Constraint, holds_devices, never_met};
+use hoist_scheduler::{holds_devices, never_met};
 use hoist_store::Tables;
 
 use super::{

@@ -124,7 +124,7 @@ fn overlap(a: IpNet, b: IpNet) -> bool {
 /// Returns the unique local subnet (RFC 4193) of a network: the cluster determines the global ID, the network's
 /// identifier the subnet ID.
 fn own_range(cluster: &str, vni: u32) -> Ipv6Net {
-    let digest = crate::hash::digest(&cluster);
+    let digest = hoist_toolbox::json::digest(&cluster);
     let global = u128::from_str_radix(digest.get(..10).unwrap_or("0"), 16).unwrap_or_default();
     let bits = 0xfd << 120 | global << 80 | u128::from(vni & 0xffff) << 64;
     Ipv6Net::new_assert(std::net::Ipv6Addr::from_bits(bits), 64)

@@ -5,9 +5,9 @@ use std::time::Duration;
 use hoist_proto::{
     clock::Timestamp,
     id::TaskId,
-    spec::{Availability, Lifecycle, Service, ServiceMode, Task, TaskState},
+    spec::{Availability, Constraint, Lifecycle, Service, ServiceMode, Task, TaskState},
 };
-use hoist_scheduler::{Constraint, faulty_device};
+use hoist_scheduler::faulty_device;
 use hoist_store::Tables;
 
 use super::{Decision, Step, job, reaper, slot, update};

@@ -31,6 +31,11 @@ fn is_left_out(spec: &Arc<JobSpec>) -> bool {
 }
 
 impl Job {
+    /// Returns when the job's time is up, if it runs and has a limit.
+    pub fn ends_by(&self) -> Option<Timestamp> {
+        self.status.started?.checked_add(self.spec.time_limit?).ok()
+    }
+
     /// Returns the job's label: `12`, or `12_3` in an array.
     pub fn label(&self) -> String {
         match &self.array {
@@ -524,4 +529,17 @@ pub struct Caller {
     pub uid: Option<u32>,
     /// Set if the caller may only use the queue, and only as themselves.
     pub run_as: Option<RunAs>,
+}
+
+/// The most jobs of one array.
+pub const MOST_IN_ARRAY: u32 = 100_000;
+
+/// The progress of a job's start.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobStartProgress {
+    pub state: JobState,
+    pub reason: String,
+    /// The container of the job's first task.
+    pub container: Option<String>,
 }

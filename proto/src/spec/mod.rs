@@ -5,6 +5,7 @@
 
 mod batch;
 mod cluster;
+mod constraint;
 mod container;
 mod device;
 mod job;
@@ -19,6 +20,7 @@ mod volume;
 
 pub use batch::*;
 pub use cluster::*;
+pub use constraint::{Constraint, InvalidConstraint, NodeAttribute};
 pub use container::*;
 pub use device::*;
 pub use job::*;

@@ -19,7 +19,7 @@ const MANAGER: Rooms = Rooms {
         ("sweep", &[]),
         ("protocol_version", &["retry", "sweep"]),
         // Questions about the tables.
-        ("networks", &["hash"]),
+        ("networks", &[]),
         ("tasks", &["marks", "networks"]),
         ("jobs", &["protocol_version"]),
         ("placement", &["marks", "tasks"]),

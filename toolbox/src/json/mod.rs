@@ -15,6 +15,7 @@ mod undecodable;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IgnoredAny};
 use serde_json::{Error, Value};
+use sha2::{Digest, Sha256};
 
 use reader::Reader;
 use tape::Tape;
@@ -117,6 +118,15 @@ pub fn to_value<T: Serialize + ?Sized>(value: &T) -> Result<Value, Error> {
 /// Returns JSON that is indented by two spaces.
 pub fn to_string_pretty<T: Serialize + ?Sized>(value: &T) -> Result<String, Error> {
     indented(serde_json::to_vec(value))
+}
+
+/// Returns the SHA-256 of a record's JSON, in hexadecimal.
+///
+/// # Panics
+/// If the value has a map whose keys are not strings.
+pub fn digest(value: &impl Serialize) -> String {
+    let json = serde_json::to_vec(value).expect("records have string keys");
+    crate::hex(&Sha256::digest(json))
 }
 
 fn untyped(text: Result<Vec<u8>, Error>) -> Result<Value, Error> {

@@ -16,8 +16,8 @@ use hoist_cli_engine::container::{
     run::{Running, run_body},
 };
 use hoist_compose::model::{Dependents, Project};
+use hoist_convert::{OneOff, one_off};
 use hoist_docker::{ApiVersion, translate};
-use hoist_manager::control::{OneOff, one_off};
 use hoist_proto::{
     id::ContainerId,
     spec::{ContainerSpec, NetworkSpec, PullPolicy, UpOptions},

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, credentials, failure::Failure, progress::Mode};
 use hoist_cli_engine::project_events;
 use hoist_compose::model::{Dependents, Project};
-use hoist_manager::control::{own_paths, read_files};
+use hoist_convert::{own_paths, read_files};
 use hoist_proto::spec::{Plan, ServiceReady, UpOptions, UpRequest};
 use hoist_toolbox::json;
 

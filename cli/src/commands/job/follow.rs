@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use hoist_manager::control::Started;
-use hoist_proto::spec::Task;
+use hoist_proto::spec::{JobStartProgress, Task};
 
 use super::{
     path,
@@ -114,7 +113,7 @@ pub async fn until_started(cx: &Context, job: &str) -> Result<Option<String>, Fa
     let mut told = String::new();
     loop {
         let asked = cx.client.get(format!("{}/start", path(job))).query("reason", &told);
-        let started: Started = asked.read().await?;
+        let started: JobStartProgress = asked.read().await?;
         if started.container.is_some() || started.state.is_final() {
             return Ok(started.container);
         }

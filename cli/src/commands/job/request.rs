@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use hoist_docker::{ApiVersion, translate};
-use hoist_manager::control::MOST_IN_ARRAY;
 use hoist_proto::{
     spec::{
-        ArrayRequest, ContainerSpec, JobCheckpoint, JobLayout, JobRequest, JobResources, JobSpec, JobWarning, Resources,
+        ArrayRequest, ContainerSpec, JobCheckpoint, JobLayout, JobRequest, JobResources, JobSpec, JobWarning,
+        MOST_IN_ARRAY, Resources,
     },
     unit,
 };

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, error::ContextKind};
 use hoist_compose::model::Project;
-use hoist_manager::control::one_off;
+use hoist_convert::one_off;
 use hoist_proto::spec::{ContainerSpec, RestartPolicy};
 use hoist_toolbox::json;
 use serde_json::Value;

@@ -77,7 +77,7 @@ fn text(job: &Job) -> String {
     optional("Submitted", Some(clock(job.meta.created)));
     optional("Expected", status.expected.filter(|_| status.state == JobState::Pending).map(clock));
     optional("Started", status.started.map(clock));
-    optional("Ends by", hoist_manager::control::ends_by(job).filter(|_| !status.state.is_final()).map(clock));
+    optional("Ends by", job.ends_by().filter(|_| !status.state.is_final()).map(clock));
     optional("Ended", status.ended.map(clock));
     optional("Exit code", status.exit_code.map(|code| code.to_string()));
     let used = &status.used;

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use hoist_convert::pre_start;
 use hoist_proto::{
     id::ServiceId,
     spec::{ClusterNetwork, ClusterVolume, DownOptions, ImageRemoval, Lifecycle, NodeState, ProjectEvent, Service},
@@ -12,7 +13,6 @@ use tokio::sync::mpsc;
 use super::lifecycle::chosen;
 use crate::control::{
     Control, ControlError, EventStream,
-    convert::pre_start,
     watch::{Failure, Outcome, all_gone},
 };
 

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use hoist_convert::pre_start;
 use hoist_proto::{
     id::ServiceId,
     spec::{
@@ -13,9 +14,7 @@ use hoist_store::{Index, Tables, Tx};
 use tokio::sync::mpsc;
 
 use crate::control::{
-    Control, ControlError, EventStream,
-    convert::pre_start,
-    limits,
+    Control, ControlError, EventStream, limits,
     watch::{Failure, all_gone, all_stopped},
 };
 

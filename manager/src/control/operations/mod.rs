@@ -8,8 +8,6 @@ mod up;
 use hoist_proto::spec::ProjectEvent;
 use tokio::sync::mpsc;
 
-pub use prepare::{own_paths, read_files};
-
 use super::{Control, ControlError, EventStream, watch::Failure, watch::Watcher};
 
 /// How many lines may wait for a slow client before the request has to wait as well.

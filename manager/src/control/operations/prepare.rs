@@ -1,12 +1,10 @@
 //! Reads and fetches everything that a project's plan needs.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use hoist_compose::model::{Dependents, MountKind, Project};
+use hoist_compose::model::{Dependents, Project};
+use hoist_convert::{Desired, Inputs, convert, needed_files, pre_start, read_secret_file};
 use hoist_proto::spec::{
     GivenFile, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, UpOptions, UpRequest,
 };
@@ -15,7 +13,6 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::control::{
     Control, ControlError, Wanted,
-    convert::{Desired, Inputs, convert, needed_files, pre_start},
     plan::{Known, Planned, plan},
 };
 
@@ -26,9 +23,6 @@ pub(super) struct Prepared {
     pub(super) known: Known,
     credentials: BTreeMap<String, String>,
 }
-
-/// Maximum size of a secret or config, in bytes.
-const MAX_FILE: u64 = 1 << 20;
 
 impl Control {
     /// Reads the project and the files that it names; changes nothing.
@@ -61,7 +55,7 @@ impl Control {
             let bytes = match given.remove(&path) {
                 Some(GivenFile::Bytes(bytes)) => Ok(bytes),
                 Some(GivenFile::Unreadable(why)) => Err(why),
-                None => read(&path).await,
+                None => read_secret_file(&path).await,
             };
             inputs.files.insert(path, bytes);
         }
@@ -160,53 +154,6 @@ impl Control {
         }
         if problems.is_empty() { Ok(()) } else { Err(ControlError::Invalid(problems)) }
     }
-}
-
-/// Reads the files whose bytes a project needs, for [`UpRequest::files`].
-#[hoist_toolbox::boxed]
-pub async fn read_files(project: &Project) -> BTreeMap<String, GivenFile> {
-    let mut files = BTreeMap::new();
-    for path in needed_files(project) {
-        let given = read(&path).await.map_or_else(GivenFile::Unreadable, GivenFile::Bytes);
-        files.insert(path, given);
-    }
-    files
-}
-
-/// Returns the paths in the project's directory that services mount, for [`UpRequest::own_paths`]. There are none if the
-/// directory is on a file system that machines share.
-pub fn own_paths(project: &Project) -> Vec<String> {
-    /// NFS, SMB, CIFS, Ceph, Lustre, GPFS, BeeGFS, 9P, and FUSE, which includes GlusterFS and SSHFS.
-    const SHARED: [i64; 9] = [
-        0x6969,
-        0xfe53_4d42,
-        0xff53_4d42,
-        0x00c3_6400,
-        0x0bd0_0bd0,
-        0x4750_4653,
-        0x1983_0326,
-        0x0102_1997,
-        0x6573_5546,
-    ];
-    let directory = &project.working_dir;
-    let is_shared = rustix::fs::statfs(directory).is_ok_and(|found| SHARED.contains(&found.f_type));
-    let mounts = project.services.values().flat_map(|service| &service.volumes);
-    let binds = mounts.filter(|mount| mount.kind == MountKind::Bind).filter_map(|mount| mount.source.clone());
-    binds.filter(|source| !is_shared && Path::new(source).starts_with(directory)).collect()
-}
-
-async fn read(path: &str) -> Result<Vec<u8>, String> {
-    let metadata = fs_err::tokio::metadata(path).await.map_err(|error| error.to_string())?;
-    if metadata.is_dir() {
-        return Err(format!("{path} is a directory, but secrets and configs must be files"));
-    }
-    if metadata.len() > MAX_FILE {
-        return Err(format!(
-            "{path} has {} bytes, but secrets and configs can have at most {MAX_FILE}",
-            metadata.len()
-        ));
-    }
-    fs_err::tokio::read(path).await.map_err(|error| error.to_string())
 }
 
 fn is_name(name: &str) -> bool {

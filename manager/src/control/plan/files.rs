@@ -8,9 +8,10 @@ use hoist_proto::{
     label::PROJECT,
     spec::{Config, FileContent, Meta, PlanAction, ResourceKind, Secret},
 };
+use hoist_toolbox::json::digest;
 
 use super::Planner;
-use crate::{control::ControlError, hash::digest};
+use crate::control::ControlError;
 
 /// Plans the secrets and configs; returns the record's id for each reference (`secret:KEY`, `config:KEY`).
 pub(super) fn plan(planner: &mut Planner<'_>) -> Result<BTreeMap<String, String>, ControlError> {

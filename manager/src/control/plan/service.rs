@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hoist_convert::DesiredService;
 use hoist_proto::{
     id::{NetworkId, ServiceId, VolumeId},
     spec::{
@@ -12,7 +13,7 @@ use hoist_proto::{
 
 use super::{Planner, containers::Containers};
 use crate::{
-    control::{ControlError, convert::DesiredService, limits},
+    control::{ControlError, limits},
     hash::spec_hash,
 };
 
@@ -99,7 +100,7 @@ fn bind(
     }
     for other in &wanted.bound_to {
         let there = || {
-            let name = crate::control::convert::service_name(&planner.desired.project, other);
+            let name = hoist_convert::service_name(&planner.desired.project, other);
             planner.tables.services().named(&name).map(|service| service.spec_hash.clone())
         };
         bound.extend(hashes.get(other).cloned().or_else(there));

@@ -1,10 +1,11 @@
+use hoist_convert::Inputs;
 use hoist_proto::{
     clock::Clock,
     spec::{Plan, TaskState, UpOptions},
 };
 
 use crate::{
-    control::{ControlError, convert::Inputs},
+    control::ControlError,
     testing::{World, desired, exited},
 };
 

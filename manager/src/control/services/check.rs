@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use hoist_proto::spec::{
-    EndpointMode, PublishMode, Rebalance, RestartCondition, ServiceSpec, UpdateConfig, VolumePolicy,
+    Constraint, EndpointMode, PublishMode, Rebalance, RestartCondition, ServiceSpec, UpdateConfig, VolumePolicy,
 };
-use hoist_scheduler::Constraint;
 
 use crate::control::ControlError;
 

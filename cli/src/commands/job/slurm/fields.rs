@@ -193,7 +193,7 @@ impl Entry<'_> {
             "eligible" | "eligibletime" => at(spec.begin.or(Some(job.meta.created))),
             "start" | "starttime" => at(status.started.or(status.expected)),
             "end" | "endtime" => match (status.ended, status.state) {
-                (None, JobState::Running) => at(hoist_manager::control::ends_by(job)),
+                (None, JobState::Running) => at(job.ends_by()),
                 (ended, _) => at(ended),
             },
             "nnodes" | "numnodes" | "reqnodes" | "allocnodes" => spec.tasks.to_string(),

@@ -1,9 +1,8 @@
 //! `scontrol`: shows jobs, nodes and partitions, and changes jobs.
 
-use hoist_manager::control::MOST_IN_ARRAY;
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobChange, QueueNode, QueueSpec},
+    spec::{Job, JobChange, MOST_IN_ARRAY, QueueNode, QueueSpec},
 };
 
 use super::{

@@ -2,18 +2,19 @@
 
 use std::{collections::BTreeMap, net::IpAddr, str::FromStr};
 
-use hoist_proto::spec::{Node, Role};
+use super::{Node, Role};
 
 /// A condition on a node's attribute.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Constraint {
-    key: Key,
+    key: NodeAttribute,
     equal: bool,
     value: String,
 }
 
+/// What a constraint or a placement preference refers to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) enum Key {
+pub enum NodeAttribute {
     /// An address or a subnet.
     Ip,
     Id,
@@ -52,14 +53,14 @@ impl FromStr for Constraint {
         if value.is_empty() {
             return Err(InvalidConstraint::NoValue(text.to_owned()));
         }
-        let key = Key::parse(key)
+        let key = NodeAttribute::parse(key)
             .ok_or_else(|| InvalidConstraint::UnknownKey { text: text.to_owned(), key: key.to_owned() })?;
         Ok(Self { key, equal, value: value.to_owned() })
     }
 }
 
-impl Key {
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+impl NodeAttribute {
+    pub fn parse(text: &str) -> Option<Self> {
         Some(match text {
             "node.id" => Self::Id,
             "node.ip" => Self::Ip,
@@ -75,7 +76,7 @@ impl Key {
         })
     }
 
-    pub(crate) fn of<'a>(&self, node: &'a Node) -> &'a str {
+    pub fn of<'a>(&self, node: &'a Node) -> &'a str {
         let label = |labels: &'a BTreeMap<String, String>, name: &str| labels.get(name).map_or("", String::as_str);
         match self {
             Self::Id => node.id.as_str(),
@@ -97,29 +98,12 @@ impl Constraint {
     /// Returns whether the node meets the constraint. A missing label counts as an empty text.
     pub fn met_by(&self, node: &Node) -> bool {
         let found = self.key.of(node);
-        if self.key == Key::Ip {
+        if self.key == NodeAttribute::Ip {
             return is_within(found, &self.value) == self.equal;
         }
         // As in Swarm, the names of machines and platforms are not case-sensitive.
         found.eq_ignore_ascii_case(&self.value) == self.equal
     }
-}
-
-/// Returns the value of a node's attribute, for spreading tasks; `None` if the key is unknown.
-pub(crate) fn attribute(key: &str, node: &Node) -> Option<String> {
-    Key::parse(key).map(|key| key.of(node).to_owned())
-}
-
-/// Compares architectures, for which images and the kernel use different names.
-pub(crate) fn same_architecture(left: &str, right: &str) -> bool {
-    fn plain(name: &str) -> &str {
-        match name {
-            "x86_64" => "amd64",
-            "aarch64" => "arm64",
-            other => other,
-        }
-    }
-    plain(left) == plain(right)
 }
 
 /// Returns whether an address is the given one, or is in the subnet `address/length`.

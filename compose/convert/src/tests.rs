@@ -1,10 +1,18 @@
+use hoist_compose::LoadOptions;
 use hoist_proto::{
     label::PROJECT,
     spec::{FileContent, MountKind, NamespaceMode, NetworkMode, ServiceMode},
 };
 
-use super::{Desired, Inputs};
-use crate::testing::desired;
+use super::{Desired, Inputs, convert};
+
+/// Loads a compose file's text and converts it to records.
+fn desired(yaml: &str, inputs: &Inputs) -> Result<Desired, Vec<String>> {
+    let mut options = LoadOptions::new("/work");
+    options.project_name = Some("demo".into());
+    let loaded = hoist_compose::load_str(yaml, &options).unwrap_or_else(|error| panic!("{error}"));
+    convert(&loaded.project, &[], inputs)
+}
 
 fn good(yaml: &str) -> Desired {
     desired(yaml, &Inputs::default()).unwrap_or_else(|problems| panic!("{}", problems.join("\n")))

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use hoist_compose::model::{self, Deploy, Service};
 use hoist_proto::spec::{
-    EndpointMode, FailureAction, Placement, PlacementStrategy, Rebalance, RestartCondition, ServiceMode,
+    Constraint, EndpointMode, FailureAction, Placement, PlacementStrategy, Rebalance, RestartCondition, ServiceMode,
     ServiceRestart, UpdateConfig, UpdateOrder, VolumePolicy,
 };
-use hoist_scheduler::Constraint;
 
 use super::Problems;
 

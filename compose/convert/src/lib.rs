@@ -1,14 +1,17 @@
-//! Converts a compose project to the records that it describes. The conversion is pure: files and other data from
-//! outside are passed in as [`Inputs`].
+//! hoist-convert: converts a compose project to the records that it describes, for the manager and for one-off containers.
 //!
-//! All errors are found and reported before anything is changed.
+//! [`convert`] is pure: files and other data from outside are passed in as [`Inputs`]. It reports all errors before
+//! anything is changed. [`read_files`] and [`own_paths`] collect that data on the client's machine.
+
+#![forbid(unsafe_code)]
 
 mod container;
 mod deploy;
+mod local_files;
 mod mounts;
 mod network;
 mod one_off;
-pub(crate) mod pre_start;
+pub mod pre_start;
 mod resources;
 mod security;
 mod unsupported;
@@ -20,76 +23,76 @@ use hoist_proto::{
     label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE},
     spec::{ComposeOrigin, Dependency, DependencyCondition, NetworkSpec, ServiceSpec, TaskSpec, VolumeSpec},
 };
+use hoist_toolbox::json::digest;
 
-use crate::hash::digest;
-
+pub use local_files::{own_paths, read_files, read_secret_file};
 pub use one_off::{OneOff, one_off};
 
 /// The records that a project describes, not yet compared with the existing ones.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Desired {
-    pub(crate) project: String,
+pub struct Desired {
+    pub project: String,
     /// Dependencies come first.
-    pub(crate) services: Vec<DesiredService>,
+    pub services: Vec<DesiredService>,
     /// All services in the file, whether they were selected or not.
-    pub(crate) known: Vec<String>,
-    pub(crate) networks: Vec<DesiredResource<NetworkSpec>>,
-    pub(crate) volumes: Vec<DesiredResource<VolumeSpec>>,
-    pub(crate) files: Vec<DesiredFile>,
+    pub known: Vec<String>,
+    pub networks: Vec<DesiredResource<NetworkSpec>>,
+    pub volumes: Vec<DesiredResource<VolumeSpec>>,
+    pub files: Vec<DesiredFile>,
 }
 
 /// A service. Fields such as `spec.task.networks` are filled in once the records are known.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct DesiredService {
-    pub(crate) key: String,
-    pub(crate) spec: ServiceSpec,
+pub struct DesiredService {
+    pub key: String,
+    pub spec: ServiceSpec,
     /// The keys of networks and volumes.
-    pub(crate) networks: Vec<String>,
-    pub(crate) volumes: Vec<String>,
+    pub networks: Vec<String>,
+    pub volumes: Vec<String>,
     /// The services whose namespaces or mounts it shares. It is recreated together with them.
-    pub(crate) bound_to: Vec<String>,
+    pub bound_to: Vec<String>,
     /// Whether it was selected, by name or with all others, and not only because another service depends on it.
-    pub(crate) chosen: bool,
+    pub chosen: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct DesiredResource<S> {
-    pub(crate) key: String,
-    pub(crate) spec: S,
-    pub(crate) external: bool,
+pub struct DesiredResource<S> {
+    pub key: String,
+    pub spec: S,
+    pub external: bool,
 }
 
 /// A secret or config that the store contains.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct DesiredFile {
+pub struct DesiredFile {
     /// `secret:KEY` or `config:KEY`.
-    pub(crate) reference: String,
-    pub(crate) name: String,
-    pub(crate) secret: bool,
-    pub(crate) external: bool,
-    pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) data: Vec<u8>,
+    pub reference: String,
+    pub name: String,
+    pub secret: bool,
+    pub external: bool,
+    pub labels: BTreeMap<String, String>,
+    pub data: Vec<u8>,
 }
 
 /// Data that the conversion cannot determine itself.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Inputs {
+pub struct Inputs {
     /// The contents of the files that the project names, or the reasons why they cannot be read.
-    pub(crate) files: BTreeMap<String, Result<Vec<u8>, String>>,
+    pub files: BTreeMap<String, Result<Vec<u8>, String>>,
     /// The images that services would build and that already exist.
-    pub(crate) built: Vec<String>,
+    pub built: Vec<String>,
 }
 
 /// Collects all errors.
 #[derive(Debug, Default)]
-pub(crate) struct Problems(pub(crate) Vec<String>);
+struct Problems(Vec<String>);
 
 impl Problems {
-    pub(crate) fn add(&mut self, service: &str, what: impl std::fmt::Display) {
+    fn add(&mut self, service: &str, what: impl std::fmt::Display) {
         self.0.push(format!("service {service:?}: {what}"));
     }
 
-    pub(crate) fn of_project(&mut self, what: impl std::fmt::Display) {
+    fn of_project(&mut self, what: impl std::fmt::Display) {
         self.0.push(what.to_string());
     }
 }
@@ -97,7 +100,7 @@ impl Problems {
 const VERSION: &str = "com.docker.compose.version";
 
 /// Returns the records that the project describes, or all errors in it.
-pub(crate) fn convert(project: &Project, chosen: &[String], inputs: &Inputs) -> Result<Desired, Vec<String>> {
+pub fn convert(project: &Project, chosen: &[String], inputs: &Inputs) -> Result<Desired, Vec<String>> {
     let mut problems = Problems::default();
     let order = match project.dependency_order() {
         Ok(order) => order,
@@ -188,7 +191,7 @@ fn one_service(
 }
 
 /// Returns the files whose contents [`convert`] needs.
-pub(crate) fn needed_files(project: &Project) -> Vec<String> {
+pub fn needed_files(project: &Project) -> Vec<String> {
     let secrets = project.secrets.values().filter(|secret| !secret.external).filter_map(|secret| secret.file.clone());
     let configs = project.configs.values().filter(|config| !config.external).filter_map(|config| config.file.clone());
     let profiles = project.services.values().filter_map(|service| security::seccomp_file(service).map(str::to_owned));
@@ -199,7 +202,7 @@ pub(crate) fn needed_files(project: &Project) -> Vec<String> {
 }
 
 /// Returns the cluster's name for a compose service.
-pub(crate) fn service_name(project: &str, service: &str) -> String {
+pub fn service_name(project: &str, service: &str) -> String {
     format!("{project}_{service}")
 }
 
@@ -253,7 +256,7 @@ fn bound_to(service: &Service) -> Vec<String> {
 }
 
 /// Returns the labels of a network or volume, including the digest that shows whether it has changed.
-pub(crate) fn resource_labels(
+fn resource_labels(
     project: &str,
     kind: &str,
     key: &str,

@@ -14,12 +14,12 @@ use hoist_proto::label::PRE_START_OF;
 const DEFINITION: &str = "hoist.pre_start.definition";
 
 /// Returns the service that this one prepares, if it is a step.
-pub(crate) fn owner(step: &hoist_proto::spec::Service) -> Option<&String> {
+pub fn owner(step: &hoist_proto::spec::Service) -> Option<&String> {
     step.spec.task.container.labels.get(PRE_START_OF)
 }
 
 /// Returns whether `step` prepares this service, or is a step of the same preparation.
-pub(crate) fn is_step_of(project: &Project, step: &str, service: &Service) -> bool {
+pub fn is_step_of(project: &Project, step: &str, service: &Service) -> bool {
     let prepared = service.labels.get(PRE_START_OF).unwrap_or(&service.name);
     project.services.get(step).and_then(|step| step.labels.get(PRE_START_OF)) == Some(prepared)
 }
@@ -28,7 +28,7 @@ pub(crate) fn is_step_of(project: &Project, step: &str, service: &Service) -> bo
 ///
 /// # Errors
 /// Fails if a service of the file already has the name of a step.
-pub(crate) fn expand(project: &mut Project) -> Result<BTreeMap<String, Vec<String>>, Vec<String>> {
+pub fn expand(project: &mut Project) -> Result<BTreeMap<String, Vec<String>>, Vec<String>> {
     let mut steps_of = BTreeMap::new();
     let mut problems = Vec::new();
     let with_steps: Vec<Service> =

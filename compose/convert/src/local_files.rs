@@ -1,0 +1,63 @@
+//! Reads what a project needs from the machine that has its compose file.
+
+use std::{collections::BTreeMap, path::Path};
+
+use hoist_compose::model::{MountKind, Project};
+use hoist_proto::spec::GivenFile;
+
+use crate::needed_files;
+
+/// Maximum size of a secret or config, in bytes.
+const MAX_FILE: u64 = 1 << 20;
+
+/// Reads the files whose bytes a project needs, for `UpRequest::files`.
+#[hoist_toolbox::boxed]
+pub async fn read_files(project: &Project) -> BTreeMap<String, GivenFile> {
+    let mut files = BTreeMap::new();
+    for path in needed_files(project) {
+        let given = read_secret_file(&path).await.map_or_else(GivenFile::Unreadable, GivenFile::Bytes);
+        files.insert(path, given);
+    }
+    files
+}
+
+/// Returns the paths in the project's directory that services mount, for `UpRequest::own_paths`. There are none if the
+/// directory is on a file system that machines share.
+pub fn own_paths(project: &Project) -> Vec<String> {
+    /// NFS, SMB, CIFS, Ceph, Lustre, GPFS, BeeGFS, 9P, and FUSE, which includes GlusterFS and SSHFS.
+    const SHARED: [i64; 9] = [
+        0x6969,
+        0xfe53_4d42,
+        0xff53_4d42,
+        0x00c3_6400,
+        0x0bd0_0bd0,
+        0x4750_4653,
+        0x1983_0326,
+        0x0102_1997,
+        0x6573_5546,
+    ];
+    let directory = &project.working_dir;
+    let is_shared = rustix::fs::statfs(directory).is_ok_and(|found| SHARED.contains(&found.f_type));
+    let mounts = project.services.values().flat_map(|service| &service.volumes);
+    let binds = mounts.filter(|mount| mount.kind == MountKind::Bind).filter_map(|mount| mount.source.clone());
+    binds.filter(|source| !is_shared && Path::new(source).starts_with(directory)).collect()
+}
+
+/// Reads the file of a secret or config.
+///
+/// # Errors
+/// When it cannot be read, is a directory or is too large.
+#[hoist_toolbox::boxed]
+pub async fn read_secret_file(path: &str) -> Result<Vec<u8>, String> {
+    let metadata = fs_err::tokio::metadata(path).await.map_err(|error| error.to_string())?;
+    if metadata.is_dir() {
+        return Err(format!("{path} is a directory, but secrets and configs must be files"));
+    }
+    if metadata.len() > MAX_FILE {
+        return Err(format!(
+            "{path} has {} bytes, but secrets and configs can have at most {MAX_FILE}",
+            metadata.len()
+        ));
+    }
+    fs_err::tokio::read(path).await.map_err(|error| error.to_string())
+}
