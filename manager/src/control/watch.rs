@@ -1,6 +1,7 @@
 //! Reports the progress of a request, and decides from the tables, after every change, whether it has ended.
 
 mod label;
+mod order;
 mod outcome;
 mod steady;
 
@@ -25,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use crate::ProgressEvent;
 
 pub(crate) use label::label;
+use order::StartOrder;
 pub(crate) use outcome::{Outcome, all_gone, all_stopped, all_up, is_stuck};
 
 /// Each check reads all services of a request. The next one waits this many times as long as it took, so that following
@@ -48,6 +50,7 @@ pub(crate) struct Watcher {
     pub(crate) services: BTreeSet<ServiceId>,
     /// When the request began, before it changed anything.
     pub(crate) began: Timestamp,
+    order: StartOrder,
     told: BTreeMap<TaskId, (Told, Arc<Task>)>,
     /// Networks and volumes that agents removed or failed to remove, as `Network NAME`.
     pub(crate) removed: BTreeSet<String>,
@@ -73,6 +76,7 @@ impl Watcher {
             cancel,
             services: BTreeSet::new(),
             began: store.clock().now(),
+            order: StartOrder::default(),
             told: BTreeMap::new(),
             removed: BTreeSet::new(),
             resources: BTreeSet::new(),
@@ -80,24 +84,21 @@ impl Watcher {
         }
     }
 
-    /// Records the current state of the tasks, so that only later changes are reported.
-    pub(crate) fn know(&mut self, services: impl IntoIterator<Item = ServiceId>) {
+    /// Records the current state of the services' tasks, so that only later changes are reported.
+    ///
+    /// Call it in the request's transaction: by the time that has returned, tasks may already have changed.
+    pub(crate) fn know(&mut self, tables: &Tables, services: impl IntoIterator<Item = ServiceId>) {
         self.services.extend(services);
-        let services = &self.services;
-        self.told = self.store.view(|tables| {
-            let tasks = services.iter().flat_map(|service| tables.tasks_of(service));
-            tasks.map(|task| (task.id.clone(), (state_of(task), task.clone()))).collect()
-        });
+        self.order = StartOrder::new(tables, &self.services);
+        let tasks = self.services.iter().flat_map(|service| tables.tasks_of(service));
+        self.told = tasks.map(|task| (task.id.clone(), (state_of(task), task.clone()))).collect();
     }
 
-    /// Reports changes of the project's networks and volumes as well.
-    pub(crate) fn know_resources(&mut self, project: &str) {
-        self.resources.extend(self.store.view(|tables| {
-            let networks =
-                tables.networks().by(Index::Project, project).map(|one| format!("Network {}", one.spec.name));
-            let volumes = tables.volumes().by(Index::Project, project).map(|one| format!("Volume {}", one.spec.name));
-            networks.chain(volumes).collect::<Vec<_>>()
-        }));
+    /// Reports changes of the project's networks and volumes as well. Call it in the request's transaction.
+    pub(crate) fn know_resources(&mut self, tables: &Tables, project: &str) {
+        let networks = tables.networks().by(Index::Project, project).map(|one| format!("Network {}", one.spec.name));
+        let volumes = tables.volumes().by(Index::Project, project).map(|one| format!("Volume {}", one.spec.name));
+        self.resources.extend(networks.chain(volumes));
     }
 
     /// Reports changes until `outcome` says that the request has ended.
@@ -110,9 +111,10 @@ impl Watcher {
             if changed && Instant::now() >= next {
                 let began = Instant::now();
                 changed = false;
-                self.tell_changes().await;
-                let removed = &self.removed;
-                match self.store.view(|tables| outcome(tables, removed)) {
+                // One view for both, so that the change that ends the request is reported too.
+                let (tasks, outcome) = self.store.view(|tables| (self.tasks(tables), outcome(tables, &self.removed)));
+                self.report_changes(tasks).await;
+                match outcome {
                     Outcome::Done => return Ok(()),
                     Outcome::Failed(why) => return Err(Failure(why)),
                     Outcome::Pending(_) => {}
@@ -165,15 +167,26 @@ impl Watcher {
             _ => false,
         };
         if ours && !again {
+            // A network or volume is removed after its containers, which must be reported first.
+            if matches!(&event.event, ProjectEvent::Resource { state, .. } if state == "Removed") {
+                self.tell_changes().await;
+            }
             self.send(event.event).await;
         }
     }
 
+    fn tasks(&self, tables: &Tables) -> Vec<Arc<Task>> {
+        self.services.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect()
+    }
+
     async fn tell_changes(&mut self) {
-        let services = &self.services;
-        let tasks: Vec<_> =
-            self.store.view(|tables| services.iter().flat_map(|service| tables.tasks_of(service)).cloned().collect());
-        let mut lines = Vec::new();
+        let tasks = self.store.view(|tables| self.tasks(tables));
+        self.report_changes(tasks).await;
+    }
+
+    /// Reports how the tasks differ from what was last reported.
+    async fn report_changes(&mut self, tasks: Vec<Arc<Task>>) {
+        let mut changed = Vec::new();
         let there: BTreeSet<&TaskId> = tasks.iter().map(|task| &task.id).collect();
         // If several tasks used the same container one after the other, only the last one counts.
         let mut last: HashMap<_, Timestamp> = HashMap::new();
@@ -197,7 +210,7 @@ impl Watcher {
             let mut task = Task::clone(&task);
             if !is_succeeded(&task) && task.desired == TaskState::Remove && task.status.state != TaskState::Remove {
                 task.status.state = TaskState::Remove;
-                lines.push(task_event(&task));
+                changed.push(Arc::new(task));
             }
         }
         for task in &tasks {
@@ -205,11 +218,12 @@ impl Watcher {
             let before = self.told.insert(task.id.clone(), (now.clone(), task.clone()));
             let news = before.is_none_or(|(before, _)| before != now && !is_another_try(&before, &now));
             if news && !is_succeeded(task) {
-                lines.push(task_event(task));
+                changed.push(task.clone());
             }
         }
-        for line in lines {
-            self.send(line).await;
+        self.order.sort(&mut changed);
+        for task in changed {
+            self.send(task_event(&task)).await;
         }
     }
 

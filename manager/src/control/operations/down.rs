@@ -42,7 +42,16 @@ impl Control {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), Failure> {
         let mut watcher = self.watcher(events);
-        let outcome = self.inner.store.update(|tx| mark(tx, name, &options)).await;
+        let outcome = self
+            .inner
+            .store
+            .update(|tx| {
+                let going = mark(tx, name, &options)?;
+                watcher.know(tx, going.services.iter().cloned());
+                watcher.know_resources(tx, name);
+                Ok(going)
+            })
+            .await;
         let going = match outcome {
             Err(ControlError::NoSuchProject(_)) => {
                 let message = format!("no resource found to remove for project {name:?}");
@@ -51,8 +60,6 @@ impl Control {
             }
             other => other?,
         };
-        watcher.know(going.services.iter().cloned());
-        watcher.know_resources(name);
         watcher.until(|tables, _| all_gone(tables, &going.services)).await?;
         let acknowledged = watcher.until(|tables, removed| {
             let up = tables.nodes().iter().any(|node| node.status.state == NodeState::Ready);

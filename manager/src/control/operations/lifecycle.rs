@@ -91,11 +91,11 @@ impl Control {
                         service.spec.stop_timeout = options.timeout;
                     })?;
                 }
+                watcher.know(tx, services.iter().map(|service| service.id.clone()));
                 Ok::<_, ControlError>(services)
             })
             .await?;
         let ids: BTreeSet<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
-        watcher.know(ids.clone());
         watcher.until(|tables, _| all_stopped(tables, &ids)).await
     }
 
@@ -116,11 +116,11 @@ impl Control {
                 for service in &services {
                     start(tx, service)?;
                 }
+                watcher.know(tx, services.iter().map(|service| service.id.clone()));
                 Ok::<_, ControlError>(services)
             })
             .await?;
         let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
-        watcher.know(ids.clone());
         self.watch_up(&mut watcher, &ids, options.wait, options.wait_timeout).await?;
         self.tell_ready(&ids, events).await;
         Ok(())
@@ -163,11 +163,11 @@ impl Control {
                 for (id, spec) in scaled {
                     tx.modify::<Service>(&id, |service| service.spec = spec)?;
                 }
+                watcher.know(tx, services.iter().map(|service| service.id.clone()));
                 Ok::<_, ControlError>(services)
             })
             .await?;
         let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
-        watcher.know(ids.clone());
         self.watch_up(&mut watcher, &ids, false, None).await?;
         self.tell_ready(&ids, events).await;
         Ok(())
@@ -194,6 +194,7 @@ impl Control {
                         service.spec.remove_volumes = options.volumes;
                     })?;
                 }
+                watcher.know(tx, going.iter().cloned());
                 Ok::<_, ControlError>((going, running))
             })
             .await?;
@@ -201,7 +202,6 @@ impl Control {
             let message = format!("service {service:?} is running, and only stopped containers are removed");
             let _ = events.send(ProjectEvent::Warning { message }).await;
         }
-        watcher.know(going.clone());
         watcher.until(|tables, _| all_gone(tables, &going)).await
     }
 }

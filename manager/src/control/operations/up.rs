@@ -44,12 +44,12 @@ impl Control {
                     devices::check(tx, &service.spec, before)?;
                 }
                 writes.write(tx)?;
+                watcher.know(tx, planned.services.iter().chain(&planned.removed).cloned());
+                watcher.know_resources(tx, name);
                 Ok::<_, ControlError>(planned)
             })
             .await?;
         let removed = planned.removed.iter().cloned().collect::<BTreeSet<_>>();
-        watcher.know(planned.services.iter().chain(&planned.removed).cloned());
-        watcher.know_resources(name);
         for message in planned.plan.warnings.clone() {
             let _ = events.send(ProjectEvent::Warning { message }).await;
         }
