@@ -24,6 +24,7 @@ mod session;
 pub mod task;
 #[cfg(test)]
 mod testing;
+mod withdrawal;
 mod worker;
 
 pub use agent::{Agent, NodeConfig};

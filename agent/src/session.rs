@@ -6,8 +6,8 @@ use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
     wire::{
-        AssignmentsRequest, HeartbeatRequest, ProgressReport, SessionRequest, assignments_message::Kind,
-        dispatcher_client::DispatcherClient,
+        AssignmentsRequest, ConfirmAssignmentsRequest, HeartbeatRequest, ProgressReport, SessionRequest,
+        assignments_message::Kind, dispatcher_client::DispatcherClient,
     },
 };
 use tokio_stream::StreamExt;
@@ -35,6 +35,7 @@ pub(crate) async fn run(dispatchers: Arc<dyn Dispatchers>, node: NodeId, worker:
             ended = one(client, &node, &worker, &*dispatchers, &mut pause) => ended,
         };
         worker.inner.machine.session_ended();
+        worker.inner.withdrawals.session_ended();
         if ended.code() == Code::Aborted {
             // The node ended it, to register again with what has changed.
             tracing::info!("{}", ended.message());
@@ -91,6 +92,7 @@ async fn one(
     dispatchers.heard(first);
     *pause = FIRST_PAUSE;
     tracing::debug!(session, "registered with the dispatcher");
+    worker.inner.withdrawals.session_began(client.clone(), &session);
     machine.session_began(client.clone(), &session).await;
     let alive = async {
         loop {
@@ -143,7 +145,7 @@ async fn heartbeats(
 }
 
 async fn assignments(mut client: DispatcherClient<Connection>, session: &str, worker: &Worker) -> Status {
-    let request = AssignmentsRequest { session_id: session.to_owned() };
+    let request = AssignmentsRequest { session_id: session.to_owned(), confirms: true };
     let mut messages = match client.assignments(request).await {
         Ok(answer) => answer.into_inner(),
         Err(error) => return error,
@@ -165,6 +167,12 @@ async fn assignments(mut client: DispatcherClient<Connection>, session: &str, wo
         let assigning = tokio::spawn(async move { worker.assign(changes, complete).await });
         if let Err(error) = AbortOnDropHandle::new(assigning).await {
             return Status::internal(format!("failed to apply assignments: {error}"));
+        }
+        if let Some(ticket) = message.ticket {
+            let request = ConfirmAssignmentsRequest { session_id: session.to_owned(), ticket };
+            if let Err(error) = client.confirm_assignments(request).await {
+                return error;
+            }
         }
     }
     Status::unavailable("the dispatcher ended the assignments")

@@ -29,6 +29,7 @@ use crate::{
     records::{Known, Records},
     report::Reports,
     task,
+    withdrawal::Withdrawals,
 };
 
 /// The node's worker. Clones share its state.
@@ -44,6 +45,7 @@ pub(crate) struct Inner {
     pub(crate) records: Records,
     pub(crate) progress: Progress,
     pub(crate) reports: Reports,
+    pub(crate) withdrawals: Withdrawals,
     pub(crate) cancel: CancellationToken,
     /// If both are needed, this is locked before the records.
     tasks: Mutex<Tasks>,
@@ -91,6 +93,7 @@ impl Worker {
             records,
             progress,
             reports: Reports::default(),
+            withdrawals: Withdrawals::default(),
             cancel,
             tasks: Mutex::default(),
             changed: Notify::new(),

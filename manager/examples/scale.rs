@@ -376,7 +376,8 @@ async fn agent(address: &str, place: &Place, number: usize) -> Result<(), tonic:
     };
     let mut session = client.session(request).await?.into_inner();
     let id = session.next().await.unwrap()?.session_id;
-    let mut assignments = client.assignments(AssignmentsRequest { session_id: id.clone() }).await?.into_inner();
+    let mut assignments =
+        client.assignments(AssignmentsRequest { session_id: id.clone(), confirms: false }).await?.into_inner();
     let mut tasks: BTreeMap<TaskId, TaskState> = BTreeMap::new();
     let mut due = tokio::time::Instant::now();
     loop {

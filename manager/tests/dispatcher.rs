@@ -113,7 +113,7 @@ struct Agent {
 
 impl Agent {
     async fn run(mut self) {
-        let request = AssignmentsRequest { session_id: self.session.clone() };
+        let request = AssignmentsRequest { session_id: self.session.clone(), confirms: false };
         let mut stream = self.client.assignments(request).await.unwrap().into_inner();
         while let Some(Ok(message)) = stream.next().await {
             message.changes.into_iter().for_each(|change| self.take(change));
@@ -234,6 +234,29 @@ async fn a_project_goes_up_and_down_and_outlives_the_manager() {
     assert!(control.projects().is_empty());
     let (_, last) = told(control.down("demo", DownOptions::default())).await;
     assert_eq!(last, ProjectEvent::Done, "nothing to remove is no error");
+    world.stop().await;
+}
+
+/// The agent is so quick that the manager sees the changes of several services at once.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_start_stop_and_removal_is_reported_in_dependency_order() {
+    const SERVICES: usize = 30;
+    let dir = tempfile::tempdir().unwrap();
+    let world = World::start(dir.path(), NodeId::random(), |_| None).await;
+    let control = world.manager.control().clone();
+    let chain: String = (1..SERVICES).map(|n| format!("  s{n}: {{image: x, depends_on: [s{}]}}\n", n - 1)).collect();
+    let file = format!("services:\n  s0: {{image: x}}\n{chain}");
+    let check = async |events: EventStream, label: &str, order: &[usize]| {
+        let (lines, last) = told(events).await;
+        assert_eq!(last, ProjectEvent::Done, "{lines:?}");
+        let wanted: Vec<_> = order.iter().map(|n| format!("demo-s{n}-1 {label}")).collect();
+        assert_order(&lines, &wanted.iter().map(String::as_str).collect::<Vec<_>>());
+    };
+    let (forwards, backwards): (Vec<_>, Vec<_>) = ((0..SERVICES).collect(), (0..SERVICES).rev().collect());
+    check(control.up("demo", request(&file)), "Started", &forwards).await;
+    check(control.stop("demo", StopOptions::default()), "Stopped", &backwards).await;
+    check(control.start("demo", StartOptions::default()), "Started", &forwards).await;
+    check(control.down("demo", DownOptions::default()), "Removed", &backwards).await;
     world.stop().await;
 }
 

@@ -517,6 +517,37 @@ fn no_call_fails_while_a_service_is_replaced_and_its_leader_dies() {
 }
 
 #[test]
+fn a_task_is_not_stopped_while_a_slow_node_still_sends_it_calls() {
+    let cluster = two();
+    let (manager, worker) = (&cluster.hosts[0], &cluster.hosts[1]);
+    let create =
+        ["service", "create", "--name", "web", "-p", "8080:80", "--replicas", "2", "--stop-grace-period", "0s"];
+    // Each task answers with its own name.
+    let serve = "mkdir /www && hostname >/www/index.html && exec httpd -f -p 80 -h /www";
+    manager.hoist(&[&create[..], &["--constraint", "node.role==manager", "busybox", "sh", "-c", serve]].concat()).ok();
+    let mut tasks = std::collections::BTreeSet::new();
+    assert!(until(|| {
+        tasks.insert(worker.get("http://127.0.0.1:8080/"));
+        tasks.len() == 2
+    }));
+    let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let caller = caller(worker, "127.0.0.1:8080", stop.clone());
+
+    let signal = |name: &str| worker.other("kill", &[name, &worker.daemon_pid().to_string()]).ok();
+    signal("-STOP");
+    let scaled = manager.hoist(&["service", "scale", "-d", "web=1"]);
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    signal("-CONT");
+    scaled.ok();
+    let stopped = until(|| manager.hoist(&["ps", "-q"]).ok().lines().count() == 1);
+
+    stop.store(true, std::sync::atomic::Ordering::Relaxed);
+    let (calls, failed) = caller.join().unwrap();
+    assert!(calls > 0 && failed.is_empty(), "{} of {calls} calls failed: {:?}", failed.len(), failed.first());
+    assert!(stopped);
+}
+
+#[test]
 fn no_call_fails_while_a_daemon_starts() {
     let mut cluster = two();
     let worker = format!("node.id=={}", cluster.node_id(1));

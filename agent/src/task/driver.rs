@@ -32,7 +32,7 @@ pub(crate) struct Driver {
     left_alone: Arc<AtomicBool>,
 }
 
-/// The time before a container is stopped, in which all nodes learn that its task is ending.
+/// The time that the last connections to a task have before its container is stopped.
 const DRAIN: Duration = Duration::from_millis(200);
 
 /// How to continue after a step.
@@ -317,6 +317,10 @@ impl Driver {
             && self.container.is_some()
             && self.worker.inner.records.is_called(task)
         {
+            // Only a stop that the manager has ordered is already on its way to the other nodes.
+            if task.desired > TaskState::Running {
+                self.worker.inner.withdrawals.wait(&task.id).await;
+            }
             tokio::time::sleep(DRAIN).await;
         }
     }

@@ -80,6 +80,7 @@ pub(super) async fn feed(
             .chain(first.tasks.values().map(|(_, task)| update(task_item(task))))
             .chain(topology.told())
             .collect(),
+        ticket: None,
     };
     let mut sent = Sent::from(first);
     if sender.send(complete).await.is_err() {
@@ -92,7 +93,7 @@ pub(super) async fn feed(
             () = sender.closed() => return,
             news = mail.next() => news,
         };
-        if !news.own && news.stale.is_empty() {
+        if !news.own && news.stale.is_empty() && news.ticket.is_none() {
             continue;
         }
         let mut stale = Stale::default();
@@ -109,19 +110,21 @@ pub(super) async fn feed(
             changes.extend(topology.refresh(tables, networks, stale));
             (changes, index)
         });
-        if changes.is_empty() {
+        if changes.is_empty() && news.ticket.is_none() {
             continue;
         }
-        if news.heard == Some(index) {
+        if news.heard == Some(index) && !changes.is_empty() {
             tracing::warn!(%node, "the dispatcher found assignments that no change had announced");
         }
         let mut changes = changes.into_iter().peekable();
-        while changes.peek().is_some() {
+        let mut ticket = news.ticket;
+        while changes.peek().is_some() || ticket.is_some() {
             let message = AssignmentsMessage {
                 kind: assignments_message::Kind::Incremental.into(),
                 applies_to: number.to_string(),
                 results_in: (number + 1).to_string(),
                 changes: changes.by_ref().take(AT_ONCE).collect(),
+                ticket: ticket.take_if(|_| changes.peek().is_none()),
             };
             number += 1;
             if sender.send(message).await.is_err() {

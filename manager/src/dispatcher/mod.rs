@@ -13,6 +13,7 @@ mod session;
 mod session_message;
 mod status;
 mod topology;
+mod withdrawal;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,10 +27,11 @@ use hoist_proto::{
     id::{NodeId, SessionId},
     spec::{NodeDescription, ProjectEvent},
     wire::{
-        AssignmentsMessage, AssignmentsRequest, AttachRequest, AttachResponse, DetachRequest, DetachResponse,
-        FindImageRequest, FindImageResponse, FindNetworkRequest, FindNetworkResponse, HeartbeatRequest,
-        HeartbeatResponse, KeepAttachmentsRequest, KeepAttachmentsResponse, ProgressReport, ProgressSummary,
-        SessionMessage, SessionRequest, UpdateTaskStatusRequest, UpdateTaskStatusResponse,
+        AssignmentsMessage, AssignmentsRequest, AttachRequest, AttachResponse, ConfirmAssignmentsRequest,
+        ConfirmAssignmentsResponse, DetachRequest, DetachResponse, FindImageRequest, FindImageResponse,
+        FindNetworkRequest, FindNetworkResponse, HeartbeatRequest, HeartbeatResponse, KeepAttachmentsRequest,
+        KeepAttachmentsResponse, ProgressReport, ProgressSummary, SessionMessage, SessionRequest,
+        UpdateTaskStatusRequest, UpdateTaskStatusResponse, WaitForWithdrawalRequest, WaitForWithdrawalResponse,
         dispatcher_server::{self, DispatcherServer},
     },
 };
@@ -238,7 +240,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let (sender, receiver) = mpsc::channel(8);
         let mail = self.inner.router.open(&node);
-        let feed = assignments::feed(self.inner.store.clone(), node, mail, sender, leads);
+        let feed = assignments::feed(self.inner.store.clone(), node.clone(), mail, sender, leads);
+        let (router, confirms) = (self.inner.router.clone(), request.get_ref().confirms);
         // The feed is part of the stream, so that both end together.
         let messages = tokio_stream::wrappers::ReceiverStream::new(receiver);
         Ok(Response::new(Box::pin(async_stream::stream! {
@@ -249,7 +252,13 @@ impl dispatcher_server::Dispatcher for Dispatcher {
                     biased;
                     () = &mut feed => break,
                     message = messages.next() => match message {
-                        Some(message) => yield Ok(message),
+                        Some(message) => {
+                            // For an older agent, sending the message is the best that can be done.
+                            if let Some(ticket) = message.ticket.filter(|_| !confirms) {
+                                router.confirm(&node, ticket);
+                            }
+                            yield Ok(message);
+                        }
                         None => break,
                     },
                 }
@@ -258,6 +267,27 @@ impl dispatcher_server::Dispatcher for Dispatcher {
                 yield Ok(message);
             }
         })))
+    }
+
+    async fn confirm_assignments(
+        &self,
+        request: Request<ConfirmAssignmentsRequest>,
+    ) -> Answer<ConfirmAssignmentsResponse> {
+        let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
+        self.inner.router.confirm(&node, request.get_ref().ticket);
+        Ok(Response::new(ConfirmAssignmentsResponse {}))
+    }
+
+    async fn wait_for_withdrawal(
+        &self,
+        request: Request<WaitForWithdrawalRequest>,
+    ) -> Answer<WaitForWithdrawalResponse> {
+        self.session_of(&request, &request.get_ref().session_id)?;
+        let task = request.get_ref().task_id.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
+        withdrawal::wait(&self.inner.store, &self.inner.router, &task).await;
+        // If this manager has lost its leadership meanwhile, the agent has to ask the next leader.
+        self.inner.leadership.require()?;
+        Ok(Response::new(WaitForWithdrawalResponse {}))
     }
 
     async fn update_task_status(&self, request: Request<UpdateTaskStatusRequest>) -> Answer<UpdateTaskStatusResponse> {

@@ -13,7 +13,7 @@ use hoist_proto::{
 };
 use hoist_store::{Commit, Event, Kind, Object, Store, Tables, Wake};
 use tokio::{
-    sync::Notify,
+    sync::{Notify, watch},
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
@@ -35,15 +35,17 @@ pub(super) struct News {
     pub(super) stale: Vec<Arc<Stale>>,
     /// Set if the stream has heard of everything up to this write, and is to look at everything all the same.
     pub(super) heard: Option<u64>,
+    /// The ticket that the agent is to confirm when it has applied these changes.
+    pub(super) ticket: Option<u64>,
 }
 
 impl News {
     fn everything() -> Self {
-        Self { session: true, own: true, stale: vec![Arc::new(Stale::everything())], heard: None }
+        Self { session: true, own: true, stale: vec![Arc::new(Stale::everything())], ..Self::default() }
     }
 
     fn is_empty(&self) -> bool {
-        !self.session && !self.own && self.stale.is_empty()
+        !self.session && !self.own && self.stale.is_empty() && self.ticket.is_none()
     }
 }
 
@@ -60,6 +62,10 @@ struct Boxes {
     on: BTreeMap<NetworkId, BTreeSet<NodeId>>,
     /// Whether a service uses the routing mesh, which puts every node on its network.
     meshed: bool,
+    /// The last ticket that was given out. Each is higher than the one before.
+    last_ticket: Option<u64>,
+    /// The highest ticket that each node has confirmed.
+    confirmed: BTreeMap<NodeId, watch::Sender<u64>>,
 }
 
 #[derive(Debug, Default)]
@@ -135,7 +141,7 @@ impl Boxes {
     fn sweep(&self, after: Option<&NodeId>, heard: Option<u64>) -> Option<NodeId> {
         let look = |news: &mut News| {
             let heard = heard.filter(|_| news.is_empty());
-            *news = News { heard, ..News::everything() };
+            *news = News { heard, ticket: news.ticket, ..News::everything() };
         };
         let next = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let nodes: Vec<_> = self.of.range::<NodeId, _>(next).take(SWEPT).collect();
@@ -231,9 +237,41 @@ impl Router {
 
     /// Opens a letterbox for a stream of a node. It receives whatever is committed from now on.
     pub(super) fn open(&self, node: &NodeId) -> Mail {
-        let letterbox = Arc::<Letterbox>::default();
-        self.boxes().of.entry(node.clone()).or_default().push(letterbox.clone());
+        let mut boxes = self.boxes();
+        // Somebody may be waiting for this node to come back.
+        let news = Mutex::new(News { ticket: boxes.last_ticket, ..News::default() });
+        let letterbox = Arc::new(Letterbox { news, arrived: Notify::new() });
+        boxes.of.entry(node.clone()).or_default().push(letterbox.clone());
         Mail { router: self.clone(), node: node.clone(), letterbox }
+    }
+
+    /// Has the nodes' streams send the current state of `stale`, and returns when all of the nodes have applied it.
+    pub(super) async fn request_confirmation(&self, nodes: &BTreeSet<NodeId>, stale: Stale) {
+        let (stale, mut waiting) = (Arc::new(stale), Vec::new());
+        let ticket = {
+            let mut boxes = self.boxes();
+            let ticket = boxes.last_ticket.unwrap_or(0) + 1;
+            boxes.last_ticket = Some(ticket);
+            for node in nodes {
+                waiting.push(boxes.confirmed.entry(node.clone()).or_default().subscribe());
+                boxes.tell(node, |news| {
+                    news.stale.push(stale.clone());
+                    news.ticket = Some(ticket);
+                });
+            }
+            ticket
+        };
+        for mut confirmed in waiting {
+            // The router keeps the senders, so this does not fail.
+            let _ = confirmed.wait_for(|confirmed| *confirmed >= ticket).await;
+        }
+    }
+
+    /// Records that a node has applied everything up to the message with this ticket.
+    pub(super) fn confirm(&self, node: &NodeId, ticket: u64) {
+        if let Some(confirmed) = self.boxes().confirmed.get(node) {
+            confirmed.send_modify(|confirmed| *confirmed = ticket.max(*confirmed));
+        }
     }
 
     /// Follows the store until cancelled. Streams that already have a letterbox are told to look at everything.
@@ -241,7 +279,7 @@ impl Router {
         let everything = |tables: &Tables| {
             let mut boxes = self.boxes();
             boxes.meshed = topology::is_meshed(tables);
-            boxes.tell_all(|news| *news = News::everything());
+            boxes.tell_all(|news| *news = News { ticket: news.ticket, ..News::everything() });
         };
         let ((), mut watch) = store.watch(everything);
         let (mut next, mut last) = (Instant::now() + EVERY, None);

@@ -51,6 +51,10 @@ impl Stale {
         Self { everything: true, ..Self::default() }
     }
 
+    pub(super) fn task(id: TaskId) -> Self {
+        Self { tasks: [id].into(), ..Self::default() }
+    }
+
     /// Adds the other's records to these.
     pub(super) fn merge(&mut self, other: &Self) {
         self.everything |= other.everything;

@@ -72,6 +72,20 @@ mod tests {
             Err(Status::unimplemented("not here"))
         }
 
+        async fn confirm_assignments(
+            &self,
+            _: Request<wire::ConfirmAssignmentsRequest>,
+        ) -> Result<Response<wire::ConfirmAssignmentsResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
+        async fn wait_for_withdrawal(
+            &self,
+            _: Request<wire::WaitForWithdrawalRequest>,
+        ) -> Result<Response<wire::WaitForWithdrawalResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
         async fn update_task_status(
             &self,
             _: Request<UpdateTaskStatusRequest>,

@@ -130,6 +130,9 @@ pub struct HeartbeatResponse {
 pub struct AssignmentsRequest {
     #[prost(string, tag = "1")]
     pub session_id: ::prost::alloc::string::String,
+    /// Whether the agent calls ConfirmAssignments. Older ones do not.
+    #[prost(bool, tag = "2")]
+    pub confirms: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AssignmentsMessage {
@@ -142,6 +145,9 @@ pub struct AssignmentsMessage {
     pub results_in: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "4")]
     pub changes: ::prost::alloc::vec::Vec<AssignmentChange>,
+    /// If present, the agent confirms it once it has applied this message.
+    #[prost(uint64, optional, tag = "5")]
+    pub ticket: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `AssignmentsMessage`.
 pub mod assignments_message {
@@ -182,6 +188,24 @@ pub mod assignments_message {
         }
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmAssignmentsRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub ticket: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmAssignmentsResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitForWithdrawalRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub task_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitForWithdrawalResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AssignmentChange {
     #[prost(enumeration = "assignment_change::Action", tag = "1")]
@@ -526,6 +550,56 @@ pub mod dispatcher_client {
                 .insert(GrpcMethod::new("hoist.v1.Dispatcher", "Assignments"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Reports that the node has applied the assignments up to the message with this ticket.
+        pub async fn confirm_assignments(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfirmAssignmentsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmAssignmentsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hoist.v1.Dispatcher/ConfirmAssignments",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hoist.v1.Dispatcher", "ConfirmAssignments"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns when no node sends new connections to a task that is to stop, or when some node takes too long.
+        pub async fn wait_for_withdrawal(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WaitForWithdrawalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForWithdrawalResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hoist.v1.Dispatcher/WaitForWithdrawal",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hoist.v1.Dispatcher", "WaitForWithdrawal"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Reports the states of tasks, in batches.
         pub async fn update_task_status(
             &mut self,
@@ -740,6 +814,22 @@ pub mod dispatcher_server {
             request: tonic::Request<super::AssignmentsRequest>,
         ) -> std::result::Result<
             tonic::Response<Self::AssignmentsStream>,
+            tonic::Status,
+        >;
+        /// Reports that the node has applied the assignments up to the message with this ticket.
+        async fn confirm_assignments(
+            &self,
+            request: tonic::Request<super::ConfirmAssignmentsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmAssignmentsResponse>,
+            tonic::Status,
+        >;
+        /// Returns when no node sends new connections to a task that is to stop, or when some node takes too long.
+        async fn wait_for_withdrawal(
+            &self,
+            request: tonic::Request<super::WaitForWithdrawalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForWithdrawalResponse>,
             tonic::Status,
         >;
         /// Reports the states of tasks, in batches.
@@ -999,6 +1089,98 @@ pub mod dispatcher_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hoist.v1.Dispatcher/ConfirmAssignments" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfirmAssignmentsSvc<T: Dispatcher>(pub Arc<T>);
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::UnaryService<super::ConfirmAssignmentsRequest>
+                    for ConfirmAssignmentsSvc<T> {
+                        type Response = super::ConfirmAssignmentsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfirmAssignmentsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::confirm_assignments(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfirmAssignmentsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hoist.v1.Dispatcher/WaitForWithdrawal" => {
+                    #[allow(non_camel_case_types)]
+                    struct WaitForWithdrawalSvc<T: Dispatcher>(pub Arc<T>);
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::UnaryService<super::WaitForWithdrawalRequest>
+                    for WaitForWithdrawalSvc<T> {
+                        type Response = super::WaitForWithdrawalResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WaitForWithdrawalRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::wait_for_withdrawal(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WaitForWithdrawalSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
