@@ -8,9 +8,11 @@ mod archives;
 mod builds;
 mod directories;
 mod dockerfiles;
+mod sif_images;
 mod texts;
 
 pub use archives::{archive, image_archive};
 pub use builds::builds;
 pub use dockerfiles::dockerfile;
+pub use sif_images::{sif, squashfs};
 pub use texts::{compose, image_config, manifest, oci_config, reference, registry, template};

@@ -157,4 +157,6 @@ targets! {
     registry 5_000,
     image_config 5_000,
     oci_config 3_000,
+    squashfs 600,
+    sif 600,
 }

@@ -21,8 +21,8 @@ mod instance;
 mod job;
 mod say;
 mod settings;
-mod sif;
-mod squashfs;
+pub mod sif;
+pub mod squashfs;
 mod switches;
 
 use std::ffi::OsString;

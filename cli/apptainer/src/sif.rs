@@ -42,7 +42,7 @@ const ARCHITECTURES: [(&str, &str); 11] = [
 
 /// The type of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct DataType(pub i32);
+pub struct DataType(pub i32);
 
 impl DataType {
     pub const DEFINITION: DataType = DataType(0x4001);
@@ -69,7 +69,7 @@ impl DataType {
 
 /// An object of an image.
 #[derive(Debug, Clone)]
-pub(crate) struct Object {
+pub struct Object {
     pub kind: DataType,
     pub id: u32,
     /// 0 for none.
@@ -85,7 +85,7 @@ pub(crate) struct Object {
 
 /// What a partition contains.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Partition {
+pub struct Partition {
     /// 1 for squashfs.
     pub filesystem: i32,
     /// 2 for the image's root.
@@ -117,7 +117,7 @@ impl Partition {
 
 /// The reason why a file cannot be used as an image.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SifError {
+pub enum SifError {
     #[error("not an image: it is neither a .sif file nor a squashfs file system")]
     Unknown,
     #[error("ext3 images are not supported; convert it with Singularity 2")]
@@ -139,7 +139,7 @@ pub(crate) enum SifError {
 }
 
 /// An open image.
-pub(crate) struct Image {
+pub struct Image {
     pub file: File,
     /// Empty for a bare squashfs file system.
     pub objects: Vec<Object>,

@@ -55,7 +55,7 @@ struct Tree {
 ///
 /// # Errors
 /// Fails if the image is damaged or the disk is full. Some of the files may then already exist.
-pub(crate) fn extract(image: &Reader, target: &Path) -> Result<(), SquashError> {
+pub fn extract(image: &Reader, target: &Path) -> Result<(), SquashError> {
     let tree = walk(image, target)?;
     write_files(&image.data, &tree)?;
     for (directory, name, link, mtime) in &tree.symlinks {

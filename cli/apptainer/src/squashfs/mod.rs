@@ -1,6 +1,6 @@
 //! Squashfs 4.0, the file system inside a `.sif` file.
 //!
-//! [`Reader`] finds files, [`extract`] unpacks a whole image, and [`write`](write::write) creates one. The last two use
+//! [`Reader`] finds files, [`extract`] unpacks a whole image, and `write` creates one. The last two use
 //! all processors. The kernel's squashfs is not needed.
 
 mod codec;
@@ -10,8 +10,8 @@ mod write;
 
 use std::io;
 
-pub(crate) use extract::extract;
-pub(crate) use read::Reader;
+pub use extract::extract;
+pub use read::Reader;
 pub(crate) use write::write;
 
 /// The first four bytes.
@@ -37,7 +37,7 @@ mod kind {
 
 /// Errors in reading or writing a file system.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SquashError {
+pub enum SquashError {
     /// The magic number is missing.
     #[error("not a squashfs file system")]
     Magic,

@@ -30,7 +30,7 @@ pub(super) struct Data {
 }
 
 /// An open squashfs image.
-pub(crate) struct Reader {
+pub struct Reader {
     pub(super) data: Data,
     inodes: u64,
     directories: u64,
