@@ -313,8 +313,7 @@ fn others_sign_in_with_a_password() {
 fn everybody_can_use_every_page() {
     let axe =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/target/axe/node_modules/axe-core/axe.min.js"));
-    // `tests/run` installs it. Without the registry, the rest is still checked.
-    let axe = axe.inspect_err(|error| eprintln!("axe-core is missing, so only the layout is checked: {error}")).ok();
+    let axe = axe.expect("tests/run installs axe-core");
     let host = Host::new();
     host.busybox();
     host.write("compose.yaml", PROJECT);
@@ -326,14 +325,12 @@ fn everybody_can_use_every_page() {
     let origin = link.split("/enter").next().unwrap();
     browser.open(&link);
     browser.shows("1 thing needs you");
-    let check = axe.map(|axe| {
-        format!(
-            "const done = arguments[arguments.length - 1]; {axe};
+    let check = format!(
+        "const done = arguments[arguments.length - 1]; {axe};
              axe.run(document, {{ resultTypes: ['violations'] }}).then((found) => done(found.violations
                .filter((one) => one.impact === 'serious' || one.impact === 'critical')
                .map((one) => one.id + ': ' + one.nodes.map((node) => node.html).join('\\n'))));"
-        )
-    });
+    );
     // Half of the pages on a large light screen, the others on a small dark one: all consist of the same parts.
     let screens = [(1440, "light"), (320, "dark")];
     for (half, (width, scheme)) in screens.into_iter().enumerate() {
@@ -343,9 +340,7 @@ fn everybody_can_use_every_page() {
         browser.develop("Emulation.setEmulatedMedia", &features);
         for page in PAGES.iter().chain(&["/containers/bad"]).skip(half).step_by(2) {
             browser.open(&format!("{origin}{page}"));
-            if let Some(check) = &check {
-                assert_eq!(browser.run(check), json!([]), "{page} at {width} px, {scheme}");
-            }
+            assert_eq!(browser.run(&check), json!([]), "{page} at {width} px, {scheme}");
             let over = browser.run("arguments[0](document.documentElement.scrollWidth - innerWidth)");
             assert!(over.as_i64().unwrap() <= 0, "{page} is {over} px wider than {width} px");
         }

@@ -1,7 +1,7 @@
 //! Sources of builds other than a directory (repositories, web servers, archives), and registries as outputs, with and
 //! without a login. Also builds through Docker's API and docker-compose.
 
-use std::{path::Path, process::Stdio};
+use std::process::Stdio;
 
 use crate::support::{self, Done, Host};
 
@@ -347,9 +347,6 @@ fn limits_and_entitlements() {
 #[test]
 fn docker_compose_builds() {
     let host = ready();
-    if !Path::new("/usr/bin/docker-compose").exists() {
-        return;
-    }
     host.write("context/Dockerfile", "FROM busybox AS one\nARG A\nRUN echo $A > /a\nFROM one\nRUN false\n");
     host.write(
         "docker-compose.yml",

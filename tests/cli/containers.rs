@@ -233,7 +233,30 @@ fn what_cannot_start_is_told_to_both_clients() {
 }
 
 #[test]
-fn a_container_goes_on_from_a_checkpoint_or_it_is_said_why_not() {
+#[ignore = "needs a kernel that CRIU works with; tests/run --vm runs it"]
+fn a_container_continues_from_a_checkpoint() {
+    checkpoint_counter(|host| {
+        // Docker's own client supports checkpoints if the daemon allows experimental features.
+        assert_eq!(host.other("docker", &["checkpoint", "create", "box", "one"]).ok(), "one\n");
+        assert_eq!(host.hoist(&["inspect", "-f", "{{.State.Status}}", "box"]).ok(), "exited\n");
+        assert_eq!(host.hoist(&["checkpoint", "ls", "box"]).ok(), "CHECKPOINT NAME\none\n");
+        host.hoist(&["start", "--checkpoint", "one", "box"]).ok();
+        host.hoist(&["checkpoint", "rm", "box", "one"]).ok();
+    });
+}
+
+#[test]
+fn a_checkpoint_with_unusable_criu_is_refused_and_the_container_runs_on() {
+    checkpoint_counter(|host| {
+        host.break_criu();
+        let error = host.other("docker", &["checkpoint", "create", "box", "one"]).fails(1);
+        assert!(error.contains("criu does not work with this kernel: "), "{error}");
+        assert_eq!(host.other("docker", &["checkpoint", "ls", "box"]).ok(), "CHECKPOINT NAME\n");
+    });
+}
+
+/// Runs `step` on the container `box`, and checks that it then continues to count where it was.
+fn checkpoint_counter(step: impl FnOnce(&Host)) {
     let host = Host::new();
     host.busybox();
     let count = "i=0; while true; do i=$((i+1)); echo $i; sleep 0.1; done";
@@ -250,20 +273,7 @@ fn a_container_goes_on_from_a_checkpoint_or_it_is_said_why_not() {
         let said = host.hoist(args).fails(1);
         assert!(said.to_lowercase().contains(words), "{args:?}: {said}");
     }
-    let works = std::process::Command::new("criu").arg("check").output().is_ok_and(|answer| answer.status.success());
-    // Docker's own client supports checkpoints if the daemon allows experimental features.
-    let made = host.other("docker", &["checkpoint", "create", "box", "one"]);
-    if works {
-        assert_eq!(made.ok(), "one\n");
-        assert_eq!(host.hoist(&["inspect", "-f", "{{.State.Status}}", "box"]).ok(), "exited\n");
-        assert_eq!(host.hoist(&["checkpoint", "ls", "box"]).ok(), "CHECKPOINT NAME\none\n");
-        host.hoist(&["start", "--checkpoint", "one", "box"]).ok();
-        host.hoist(&["checkpoint", "rm", "box", "one"]).ok();
-    } else {
-        let said = made.fails(1);
-        assert!(said.contains("criu does not work with this kernel: ") || said.contains("install it"), "{said}");
-        assert_eq!(host.other("docker", &["checkpoint", "ls", "box"]).ok(), "CHECKPOINT NAME\n");
-    }
+    step(&host);
     let before = lines().len();
     assert!(wait_until(|| lines().len() > before + 2), "the container goes on");
     let wanted: Vec<String> = (1..=lines().len()).map(|number| number.to_string()).collect();

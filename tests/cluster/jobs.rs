@@ -260,14 +260,45 @@ fn what_cannot_be_is_refused_by_name() {
 }
 
 #[test]
-fn a_job_that_gives_way_goes_on_from_its_checkpoint_or_says_why_it_begins_again() {
+#[ignore = "needs a kernel that CRIU works with; tests/run --vm runs it"]
+fn a_preempted_job_continues_from_its_checkpoint() {
     let host = Host::new();
+    let first_line = preempt_and_resume_counter(&host);
+    assert_ne!(first_line, "1");
+    // The manager hears of the restore a moment after the processes have gone on.
+    let show = || host.hoist(&["job", "show", "1"]).ok();
+    assert!(wait_until(|| show().contains("the job continued from it")), "{}", show());
+    host.hoist(&["job", "cancel", "1"]).ok();
+    assert!(host.hoist(&["job", "wait", "1"]).stdout.starts_with("1 cancelled"));
+}
+
+#[test]
+fn a_preempted_job_starts_again_if_criu_is_unusable() {
+    let host = Host::new();
+    host.break_criu();
+    assert_eq!(preempt_and_resume_counter(&host), "1");
+    let shown = host.hoist(&["job", "show", "1"]).ok();
+    assert!(shown.contains("not created, so the job starts from the beginning: "), "{shown}");
+    assert!(shown.contains("criu does not work with this kernel"), "{shown}");
+    host.hoist(&["job", "cancel", "1"]).ok();
+    assert!(host.hoist(&["job", "wait", "1"]).stdout.starts_with("1 cancelled"));
+    for (args, words) in [
+        (&["--tasks", "2"][..], "can only have one task"),
+        (&["-t"], "without -t"),
+        (&["--checkpoint-dir", "here"], "not an absolute path"),
+    ] {
+        let args = [&["job", "submit", "--checkpoint"], args, &["busybox", "true"]].concat();
+        let said = host.hoist(&args);
+        assert!(said.code != 0 && said.stderr.contains(words), "{args:?}: {}", said.stderr);
+    }
+}
+
+/// Has a counting job give way to another one and run again. Returns the first line of its second run.
+fn preempt_and_resume_counter(host: &Host) -> String {
     host.busybox();
     let all = processors();
     let rules = host.write("rules.yaml", "partitions:\n  - {name: all, preempt: true}\n");
     host.hoist(&["queue", "rules", &rules.display().to_string()]).ok();
-    let works = std::process::Command::new("criu").arg("check").output().is_ok_and(|answer| answer.status.success());
-    println!("criu works here: {works}");
     let count = "echo began >>/begun; i=0; while true; do i=$((i+1)); echo $i; sleep 0.1; done";
     host.hoist(&[
         "job",
@@ -307,34 +338,11 @@ fn a_job_that_gives_way_goes_on_from_its_checkpoint_or_says_why_it_begins_again(
     host.hoist(&["job", "cancel", "2"]).ok();
     assert!(wait_until(|| host.job_state("1") == "running"), "{}", host.job_state("1"));
     assert!(wait_until(|| host.hoist(&["job", "logs", "1"]).stdout.lines().count() > 2));
-    // The manager hears of the restore a moment after the processes have gone on.
-    let show = || host.hoist(&["job", "show", "1"]).ok();
-    assert!(!works || wait_until(|| show().contains("the job continued from it")), "{}", show());
-    let said = show();
     let container = host.hoist(&["ps", "-q", "--filter", "label=hoist.job.number=1"]).ok();
     let begun = host.hoist(&["exec", container.trim(), "cat", "/begun"]).ok();
     let first = host.hoist(&["job", "logs", "1"]).ok().lines().next().unwrap().to_owned();
     assert_eq!(begun, "began\n", "a file of its own came along, or is not there yet");
-    if works {
-        assert_ne!(first, "1", "{said}");
-    } else {
-        let why = said.contains("criu does not work with this kernel") || said.contains("install it");
-        assert!(
-            said.contains("not created, so the job starts from the beginning: ") && why && first == "1",
-            "{said}: {first}"
-        );
-    }
-    host.hoist(&["job", "cancel", "1"]).ok();
-    assert!(host.hoist(&["job", "wait", "1"]).stdout.starts_with("1 cancelled"));
-    for (args, words) in [
-        (&["--tasks", "2"][..], "can only have one task"),
-        (&["-t"], "without -t"),
-        (&["--checkpoint-dir", "here"], "not an absolute path"),
-    ] {
-        let args = [&["job", "submit", "--checkpoint"], args, &["busybox", "true"]].concat();
-        let said = host.hoist(&args);
-        assert!(said.code != 0 && said.stderr.contains(words), "{args:?}: {}", said.stderr);
-    }
+    first
 }
 
 #[test]

@@ -151,11 +151,13 @@ fn a_cluster_outlives_its_leader_and_a_partition() {
 fn a_lost_machine_is_told_from_a_silent_one() {
     let lab = Lab::up(&["--managers", "1", "--workers", "2"]);
     assert!(wait_until(|| count(&nodes(&lab, "m1"), "Ready") == 3), "{:?}", nodes(&lab, "m1"));
-    let lost = std::time::Instant::now();
     lab.lab(&["kill", "w2"]).ok();
     assert!(wait_until(|| count(&nodes(&lab, "m1"), "Down") == 1), "{:?}", nodes(&lab, "m1"));
-    assert!(lost.elapsed().as_secs() < 10, "{:?}", lost.elapsed());
-    println!("lost after {:?}", lost.elapsed());
+    // Missed heartbeats would be another reason.
+    let ids = lab.on("m1", &["node", "ls", "-q"]).ok();
+    let ids: Vec<&str> = ids.split_whitespace().collect();
+    let reasons = lab.on("m1", &[&["node", "inspect", "-f", "{{.Status.Message}}"][..], &ids].concat()).ok();
+    assert_eq!(reasons.trim(), "the node's machine does not answer");
     lab.lab(&["kill", "--daemon", "w1"]).ok();
     std::thread::sleep(std::time::Duration::from_secs(7));
     assert_eq!(count(&nodes(&lab, "m1"), "Down"), 1, "{:?}", nodes(&lab, "m1"));

@@ -1,7 +1,4 @@
-//! Programs from PyPI that submit their jobs through Slurm's commands: submitit and Snakemake. `tests/run` installs them;
-//! without them, these tests report that they were not run.
-
-#![allow(clippy::print_stderr)] // the test runner shows it if the test fails
+//! Programs from PyPI that submit their jobs through Slurm's commands: submitit and Snakemake. `tests/run` installs them.
 
 use std::{fs, path::Path, process::Command};
 
@@ -15,12 +12,9 @@ struct Lab {
 }
 
 impl Lab {
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         let programs = format!("{}/target/slurm", env!("CARGO_MANIFEST_DIR"));
-        if !Path::new(&programs).join("installed.txt").exists() {
-            eprintln!("not run: submitit and Snakemake are not installed; tests/run installs them");
-            return None;
-        }
+        assert!(Path::new(&programs).join("installed.txt").exists(), "tests/run installs submitit and Snakemake");
         let host = Host::new();
         host.busybox();
         fs::create_dir(host.path().join("links")).unwrap();
@@ -33,7 +27,7 @@ impl Lab {
         let mounts = places.map(|path| format!("{path}:{path}:ro"));
         let names = [format!("{python}:/usr/bin/python3:ro"), "/usr/bin/bash:/bin/bash:ro".to_owned()];
         let mounts: Vec<String> = mounts.chain(names).collect();
-        Some(Self { host, mounts: mounts.join(","), programs })
+        Self { host, mounts: mounts.join(","), programs }
     }
 
     fn command(&self, program: &str) -> Command {
@@ -47,7 +41,7 @@ impl Lab {
 
 #[test]
 fn submitit_gets_results_errors_and_continues_after_the_time_limit() {
-    let Some(lab) = Lab::new() else { return };
+    let lab = Lab::new();
     let script = lab.host.write("lab.py", include_str!("../clients/lab.py"));
     let wrote = run(lab.command("python").arg(script).arg(&lab.mounts)).ok();
     assert_eq!(wrote, "[0, 1, 4]\nValueError: no data for ann\n130 epochs, interrupted: True\n");
@@ -55,7 +49,7 @@ fn submitit_gets_results_errors_and_continues_after_the_time_limit() {
 
 #[test]
 fn snakemake_runs_a_workflow_and_retries_what_fails() {
-    let Some(lab) = Lab::new() else { return };
+    let lab = Lab::new();
     lab.host.write("Snakefile", include_str!("../clients/Snakefile"));
     let mounts = format!("slurm_extra='--container-mounts={}'", lab.mounts);
     let options = ["--executor", "slurm", "--jobs", "2", "--retries", "1", "--default-resources", &mounts];

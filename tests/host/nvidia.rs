@@ -1,26 +1,19 @@
-//! Detects, assigns and measures the GPUs of a machine with NVIDIA's driver. On other machines it reports that it was
-//! skipped.
-
-#![allow(clippy::print_stderr)] // the test runner shows it if the test fails
-
-use std::path::Path;
+//! Detects, assigns and measures the GPUs of a machine with NVIDIA's driver. Run it there with
+//! `cargo test --test host nvidia -- --ignored`.
 
 use crate::support::{self, Host};
 
-/// Returns the GPUs that `nvidia-smi` lists, as `GPU-…`; `None` without a driver.
-fn gpus() -> Option<Vec<String>> {
-    if !Path::new("/dev/nvidiactl").exists() {
-        eprintln!("not run: this machine has no NVIDIA GPU (/dev/nvidiactl is not there)");
-        return None;
-    }
+/// Returns the GPUs that `nvidia-smi` lists, as `GPU-…`.
+fn gpus() -> Vec<String> {
     let listed =
         support::run(std::process::Command::new("nvidia-smi").args(["--query-gpu=uuid", "--format=csv,noheader"]));
-    Some(listed.ok().lines().map(str::to_owned).collect())
+    listed.ok().lines().map(str::to_owned).collect()
 }
 
 #[test]
+#[ignore = "needs an NVIDIA GPU"]
 fn a_gpu_is_given_to_one_container_with_the_driver_s_files() {
-    let Some(gpus) = gpus() else { return };
+    let gpus = gpus();
     let host = Host::new();
     host.busybox();
     let names = host.hoist(&["device", "ls", "--format", "{{.Kind}} {{.ID}}"]).ok();

@@ -132,6 +132,7 @@ impl Host {
             .arg("--run-root")
             .arg(self.run_root())
             .args(&self.flags)
+            .env("PATH", format!("{}:{}", self.stand_ins().display(), std::env::var("PATH").expect("PATH is set")))
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a second descriptor of the log"))
             .stderr(log);
@@ -149,6 +150,17 @@ impl Host {
         }
         self.daemon = Some(daemon);
         if answers { Ok(()) } else { Err("it does not answer".into()) }
+    }
+
+    /// Returns the directory in which the daemon looks for programs first.
+    fn stand_ins(&self) -> PathBuf {
+        self.path().join("stand-ins")
+    }
+
+    /// Makes the daemon find a CRIU that does not work, whatever this machine has.
+    pub fn break_criu(&self) {
+        fs::create_dir_all(self.stand_ins()).expect("the directory can be made");
+        std::os::unix::fs::symlink("/bin/false", self.stand_ins().join("criu")).expect("the link can be made");
     }
 
     /// Kills the daemon and starts it with other flags.
@@ -401,7 +413,7 @@ fn namespace() -> Child {
     let stdout = namespace.stdout.take().expect("standard output is a pipe");
     let mut line = String::new();
     std::io::BufRead::read_line(&mut std::io::BufReader::new(stdout), &mut line).expect("the namespace answers");
-    assert_eq!(line.trim(), "ready");
+    assert_eq!(line.trim(), "ready", "the test needs root; run it with tests/run");
     namespace
 }
 

@@ -45,16 +45,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_are_linked_by_their_numbers() {
+    fn device_numbers_are_unpacked() {
         assert_eq!(numbers(0x0c83), (12, 0x83));
+    }
+
+    #[test]
+    #[ignore = "needs root; tests/run runs it"]
+    fn nodes_are_linked_by_their_numbers() {
         let dir = tempfile::tempdir().unwrap();
         let node = dir.path().join("caps/cap1");
         std::fs::create_dir_all(node.parent().unwrap()).unwrap();
         let made = std::process::Command::new("mknod").arg(&node).args(["c", "510", "70000"]).status().unwrap();
-        if !made.success() {
-            // Only root makes device nodes.
-            return;
-        }
+        assert!(made.success());
         let plain = dir.path().join("file");
         std::fs::write(&plain, "").unwrap();
         for _ in 0..2 {

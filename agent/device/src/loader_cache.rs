@@ -222,18 +222,21 @@ mod tests {
     }
 
     /// Returns what the system's own `ldconfig` reads from a file.
-    fn printed(file: &[u8]) -> Option<String> {
+    fn printed(file: &[u8]) -> String {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cache");
         std::fs::write(&path, file).unwrap();
-        let ldconfig =
-            ["/sbin/ldconfig", "/usr/sbin/ldconfig"].into_iter().find(|path| std::path::Path::new(path).exists())?;
+        let ldconfig = ["/sbin/ldconfig", "/usr/sbin/ldconfig"]
+            .into_iter()
+            .find(|path| std::path::Path::new(path).exists())
+            .expect("glibc's ldconfig");
         let output = std::process::Command::new(ldconfig).arg("-p").arg("-C").arg(&path).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Some(String::from_utf8(output.stdout).unwrap())
+        String::from_utf8(output.stdout).unwrap()
     }
 
     #[test]
+    #[cfg_attr(not(target_env = "gnu"), ignore = "needs glibc")]
     fn glibc_reads_what_is_written() {
         let mut cache = LoaderCache::default();
         cache.put(&[library("/usr/lib64/libcuda.so.1"), library("/usr/lib64/libcuda.so"), library("/a/libz.so.10")]);
@@ -242,7 +245,7 @@ mod tests {
         assert_eq!(LoaderCache::parse(&file).unwrap(), cache);
         let names: Vec<&[u8]> = cache.entries.iter().map(|entry| &entry.name[..]).collect();
         assert_eq!(names, [&b"libz.so.10"[..], b"libz.so.9", b"libcuda.so.1", b"libcuda.so"]);
-        let Some(text) = printed(&file) else { return };
+        let text = printed(&file);
         assert!(text.contains("4 libs found"), "{text}");
         assert!(
             text.contains("libcuda.so.1 (libc6") && text.contains("=> /usr/local/cuda/compat/libcuda.so.1\n"),
@@ -251,17 +254,15 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_env = "gnu"), ignore = "needs glibc")]
     fn the_machine_s_own_cache_keeps_everything() {
-        // This file does not exist on machines without glibc.
-        let Ok(file) = std::fs::read("/etc/ld.so.cache") else { return };
+        let file = std::fs::read("/etc/ld.so.cache").unwrap();
         let mut cache = LoaderCache::parse(&file).unwrap();
         let written = cache.to_bytes();
         assert_eq!(LoaderCache::parse(&written).unwrap(), cache);
         let lines =
             |text: String| text.lines().filter(|line| line.contains("=>")).map(str::to_owned).collect::<Vec<_>>();
-        if let (Some(before), Some(after)) = (printed(&file), printed(&written)) {
-            assert_eq!(lines(before), lines(after));
-        }
+        assert_eq!(lines(printed(&file)), lines(printed(&written)));
         // Writing must not change the order of existing entries.
         let before = cache.clone();
         cache.put(&[]);

@@ -1,6 +1,6 @@
-//! Containers continue from a checkpoint. If CRIU does not work with the kernel, the tests check that this is reported
-//! and that nothing happens to the container.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests, which a harness of their own runs")]
+//! Containers continue from a checkpoint. CRIU does not work with every kernel, so the tests that need it run in the
+//! virtual machine.
+#![allow(clippy::unwrap_used, reason = "tests, which a harness of their own runs")]
 
 mod support;
 
@@ -12,32 +12,36 @@ use hoist_proto::spec::*;
 use support::*;
 
 fn main() -> std::process::ExitCode {
-    run_tests(&[
-        ("a_counter_goes_on_where_it_was", a_counter_goes_on_where_it_was),
-        ("mounts_networks_and_limits_come_back", mounts_networks_and_limits_come_back),
-        ("another_container_goes_on_with_the_files", another_container_goes_on_with_the_files),
-        ("what_cannot_be_is_said_and_nothing_happens", what_cannot_be_is_said_and_nothing_happens),
-    ])
+    run_tests(
+        &[
+            (
+                "unusable_criu_is_reported_and_the_container_runs_on",
+                unusable_criu_is_reported_and_the_container_runs_on,
+            ),
+            ("invalid_requests_are_refused", invalid_requests_are_refused),
+        ],
+        &[
+            ("a_counter_goes_on_where_it_was", a_counter_goes_on_where_it_was),
+            ("mounts_networks_and_limits_come_back", mounts_networks_and_limits_come_back),
+            ("another_container_goes_on_with_the_files", another_container_goes_on_with_the_files),
+            ("failed_dump_or_restore_leaves_the_container_usable", failed_dump_or_restore_leaves_the_container_usable),
+        ],
+    )
 }
 
-/// Returns whether CRIU works here. Checked independently of the product.
-fn criu_works() -> bool {
-    // CRIU tests a connection, and the loopback interface of a test's machine is down.
-    let up = std::process::Command::new("ip").args(["link", "set", "lo", "up"]).status();
-    assert!(up.unwrap().success());
-    let works = match std::process::Command::new("criu").arg("check").output() {
-        Ok(answer) if answer.status.success() => true,
-        Ok(answer) => {
-            println!("{}", String::from_utf8_lossy(&answer.stderr));
-            false
+/// CRIU's own check opens a connection, and the loopback interface of a test's machine is down.
+fn prepare_for_criu() {
+    assert!(std::process::Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
+}
+
+/// Covers every CRIU on the search path with a program that fails, in the test's own mount namespace.
+fn break_criu() {
+    for criu in std::env::split_paths(&std::env::var_os("PATH").unwrap()).map(|dir| dir.join("criu")) {
+        if criu.is_file() {
+            nix::mount::mount(Some("/bin/false"), &criu, None::<&str>, nix::mount::MsFlags::MS_BIND, None::<&str>)
+                .unwrap();
         }
-        Err(error) => {
-            println!("criu: {error}");
-            false
-        }
-    };
-    println!("criu works here: {works}");
-    works
+    }
 }
 
 /// Counts until it is told to stop.
@@ -96,23 +100,28 @@ fn counts(lines: &[String]) {
     }
 }
 
+fn unusable_criu_is_reported_and_the_container_runs_on() {
+    machine(|m| async move {
+        break_criu();
+        let engine = m.engine().await;
+        let id = started(&engine, counter(&m, "counter")).await;
+        more_lines(&engine, &id).await;
+        let error = engine.checkpoint(&id, options("one")).await.unwrap_err().message();
+        assert!(error.contains("criu does not work with this kernel: ") || error.contains("install it"), "{error}");
+        counts(&more_lines(&engine, &id).await);
+        assert!(engine.checkpoints(&id, None).await.unwrap().is_empty());
+        remove_all(&m, engine).await;
+    });
+}
+
 fn a_counter_goes_on_where_it_was() {
     machine(|m| async move {
-        let works = criu_works();
+        prepare_for_criu();
         let engine = m.engine().await;
         let id =
             started(&engine, ContainerSpec { restart: RestartPolicy::UnlessStopped, ..counter(&m, "counter") }).await;
         more_lines(&engine, &id).await;
-        let made = engine.checkpoint(&id, options("one")).await;
-        if !works {
-            let error = made.unwrap_err().message();
-            assert!(error.contains("criu does not work with this kernel: ") || error.contains("install it"), "{error}");
-            counts(&more_lines(&engine, &id).await);
-            assert!(engine.checkpoints(&id, None).await.unwrap().is_empty());
-            engine.remove(&id, RemoveOptions { force: true, volumes: true }).await.unwrap();
-            return engine.close().await;
-        }
-        made.unwrap();
+        engine.checkpoint(&id, options("one")).await.unwrap();
         assert_eq!(status(&engine, &id).await, Status::Exited, "the restart policy leaves it");
         assert_eq!(engine.checkpoints(&id, None).await.unwrap(), ["one"]);
         let at = lines(&engine, &id).await.len();
@@ -169,9 +178,7 @@ fn clean(m: &Machine) {
 
 fn mounts_networks_and_limits_come_back() {
     machine(|m| async move {
-        if !criu_works() {
-            return;
-        }
+        prepare_for_criu();
         let engine = m.engine().await;
         let volume =
             Mount { kind: MountKind::Volume, target: "/vol".into(), source: Some("notes".into()), ..Mount::default() };
@@ -215,9 +222,7 @@ fn mounts_networks_and_limits_come_back() {
 
 fn another_container_goes_on_with_the_files() {
     machine(|m| async move {
-        if !criu_works() {
-            return;
-        }
+        prepare_for_criu();
         let engine = m.engine().await;
         let own = "rm /data/seed; exec 5>/own; i=0; while true; do i=$((i+1)); echo $i >&5; echo $i; sleep 0.05; done";
         let first = ContainerSpec { mounts: vec![control(&m, "both")], ..spec(own) };
@@ -240,61 +245,73 @@ fn another_container_goes_on_with_the_files() {
     });
 }
 
-fn what_cannot_be_is_said_and_nothing_happens() {
+async fn refused(engine: &Engine, id: &str, options: CheckpointOptions, message: &str) {
+    let error = engine.checkpoint(id, options).await.unwrap_err().message();
+    assert!(error.contains(message), "{error:?} has no {message:?}");
+}
+
+async fn remove_all(m: &Machine, engine: Engine) {
+    for container in engine.list(ListOptions { all: true, labels: Vec::new() }).await.unwrap() {
+        engine.remove(container.id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
+    }
+    clean(m);
+    engine.close().await;
+}
+
+fn invalid_requests_are_refused() {
     machine(|m| async move {
-        let works = criu_works();
         let engine = m.engine().await;
-        let refused = async |id: &str, options: CheckpointOptions, words: &str| {
-            let error = engine.checkpoint(id, options).await.unwrap_err().message();
-            assert!(error.contains(words), "{error:?} has no {words:?}");
-        };
         let id = engine.create(counter(&m, "counter")).await.unwrap().id.to_string();
-        refused(&id, options("one"), "is not running").await;
+        refused(&engine, &id, options("one"), "is not running").await;
         engine.start(&id).await.unwrap();
-        refused(&id, options("../one"), "invalid checkpoint name").await;
-        refused(&id, CheckpointOptions { dir: Some("here".into()), ..options("one") }, "not an absolute path").await;
+        refused(&engine, &id, options("../one"), "invalid checkpoint name").await;
+        refused(&engine, &id, CheckpointOptions { dir: Some("here".into()), ..options("one") }, "not an absolute path")
+            .await;
         engine.pause(&id).await.unwrap();
-        refused(&id, options("one"), "is paused").await;
+        refused(&engine, &id, options("one"), "is paused").await;
         engine.unpause(&id).await.unwrap();
         let error = engine.restore(&id, "none", None).await.unwrap_err();
         assert!(matches!(error, EngineError::NoSuchCheckpoint { .. }), "{error}");
         let short = ContainerSpec { auto_remove: true, ..counter(&m, "short") };
         let short = started(&engine, short).await;
-        refused(&short, options("one"), "--checkpoint-dir").await;
-        if works {
-            let terminal = ContainerSpec { tty: true, ..counter(&m, "terminal") };
-            let terminal = started(&engine, terminal).await;
-            refused(&terminal, options("one"), "has a terminal").await;
-            assert_eq!(status(&engine, &terminal).await, Status::Running);
-            // CRIU itself refuses a deleted file that is larger than the limit.
-            let large = spec(
-                "exec 5<>/tmp/large; rm /tmp/large; dd if=/dev/zero bs=1M count=1 seek=300 >&5 2>/dev/null; \
+        refused(&engine, &short, options("one"), "--checkpoint-dir").await;
+        remove_all(&m, engine).await;
+    });
+}
+
+fn failed_dump_or_restore_leaves_the_container_usable() {
+    machine(|m| async move {
+        prepare_for_criu();
+        let engine = m.engine().await;
+        let id = started(&engine, counter(&m, "counter")).await;
+        let terminal = ContainerSpec { tty: true, ..counter(&m, "terminal") };
+        let terminal = started(&engine, terminal).await;
+        refused(&engine, &terminal, options("one"), "has a terminal").await;
+        assert_eq!(status(&engine, &terminal).await, Status::Running);
+        // CRIU itself refuses a deleted file that is larger than the limit.
+        let large = spec(
+            "exec 5<>/tmp/large; rm /tmp/large; dd if=/dev/zero bs=1M count=1 seek=300 >&5 2>/dev/null; \
                  i=0; while true; do i=$((i+1)); echo $i; sleep 0.05; done",
-            );
-            let large = started(&engine, ContainerSpec { restart: RestartPolicy::Always, ..large }).await;
-            more_lines(&engine, &large).await;
-            refused(&large, options("one"), "criu dump: ").await;
-            counts(&more_lines(&engine, &large).await);
-            assert!(engine.checkpoints(&large, None).await.unwrap().is_empty());
-            // With a damaged checkpoint, the container stays stopped and can be started.
-            engine.checkpoint(&id, options("bad")).await.unwrap();
-            let images = m.data().join("containers").join(&id).join("checkpoints/bad");
-            let core = core_of(&images);
-            std::fs::write(&core, vec![0; std::fs::metadata(&core).unwrap().len().try_into().unwrap()]).unwrap();
-            let error = engine.restore(&id, "bad", None).await.unwrap_err().message();
-            assert!(error.contains("criu restore: "), "{error}");
-            std::fs::write(&core, "").unwrap();
-            let error = engine.restore(&id, "bad", None).await.unwrap_err().message();
-            assert!(error.contains("it is damaged: core-"), "{error}");
-            assert_eq!(status(&engine, &id).await, Status::Exited);
-            assert_eq!(engine.inspect(&id).await.unwrap().state.error, error);
-            engine.start(&id).await.unwrap();
-        }
-        for container in engine.list(ListOptions { all: true, labels: Vec::new() }).await.unwrap() {
-            engine.remove(container.id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
-        }
-        clean(&m);
-        engine.close().await;
+        );
+        let large = started(&engine, ContainerSpec { restart: RestartPolicy::Always, ..large }).await;
+        more_lines(&engine, &large).await;
+        refused(&engine, &large, options("one"), "criu dump: ").await;
+        counts(&more_lines(&engine, &large).await);
+        assert!(engine.checkpoints(&large, None).await.unwrap().is_empty());
+        // With a damaged checkpoint, the container stays stopped and can be started.
+        engine.checkpoint(&id, options("bad")).await.unwrap();
+        let images = m.data().join("containers").join(&id).join("checkpoints/bad");
+        let core = core_of(&images);
+        std::fs::write(&core, vec![0; std::fs::metadata(&core).unwrap().len().try_into().unwrap()]).unwrap();
+        let error = engine.restore(&id, "bad", None).await.unwrap_err().message();
+        assert!(error.contains("criu restore: "), "{error}");
+        std::fs::write(&core, "").unwrap();
+        let error = engine.restore(&id, "bad", None).await.unwrap_err().message();
+        assert!(error.contains("it is damaged: core-"), "{error}");
+        assert_eq!(status(&engine, &id).await, Status::Exited);
+        assert_eq!(engine.inspect(&id).await.unwrap().state.error, error);
+        engine.start(&id).await.unwrap();
+        remove_all(&m, engine).await;
     });
 }
 

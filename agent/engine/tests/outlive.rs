@@ -1,5 +1,5 @@
 //! Containers outlive the process that started them: the host process is killed, and nothing is lost.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests, which a harness of their own runs")]
+#![allow(clippy::unwrap_used, reason = "tests, which a harness of their own runs")]
 
 mod support;
 
@@ -14,11 +14,14 @@ use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use support::*;
 
 fn main() -> std::process::ExitCode {
-    run_tests(&[
-        ("nothing_is_lost_when_the_daemon_is_killed", nothing_is_lost_when_the_daemon_is_killed),
-        ("after_a_power_cut_all_is_clean", after_a_power_cut_all_is_clean),
-        ("what_runs_and_is_in_no_record_is_ended", what_runs_and_is_in_no_record_is_ended),
-    ])
+    run_tests(
+        &[
+            ("nothing_is_lost_when_the_daemon_is_killed", nothing_is_lost_when_the_daemon_is_killed),
+            ("after_a_power_cut_all_is_clean", after_a_power_cut_all_is_clean),
+            ("what_runs_and_is_in_no_record_is_ended", what_runs_and_is_in_no_record_is_ended),
+        ],
+        &[],
+    )
 }
 
 /// Starts `examples/host`, which is built together with this program.

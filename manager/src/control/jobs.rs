@@ -9,7 +9,7 @@ use hoist_proto::spec::{
     Caller, DeviceUse, FileContent, Job, JobChange, JobRequest, JobSpec, JobStartProgress, JobState, JobStatus, Queue,
     QueueSpec, RunAs, Submitted, Task, TaskState, UsageRow,
 };
-use hoist_proto::{clock::Timestamp, id::JobId, protocol::Protocol};
+use hoist_proto::{id::JobId, protocol::Protocol};
 use hoist_store::{Tables, Tx, Wake};
 
 pub(super) use confine::confine;

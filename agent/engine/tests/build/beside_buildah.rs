@@ -185,11 +185,8 @@ fn theirs(root: &Path, text: &str) -> (BTreeMap<String, String>, BTreeMap<String
     (tree(std::fs::File::open(root.join("theirs/files.tar")).unwrap()), how_it_is_run(&config))
 }
 
-/// Runs only if buildah is installed; it works in the test's own directories.
+/// buildah works in the test's own directories.
 pub fn buildah_makes_the_same_images() {
-    if Command::new("buildah").arg("--version").output().is_err() {
-        return;
-    }
     machine(|m| async move {
         let engine = m.engine().await;
         let files = [("src/a.c", "a"), ("src/b/c.c", "c"), ("run.sh", "#!/bin/sh\n"), ("x.txt", "x"), ("y.txt", "y")];

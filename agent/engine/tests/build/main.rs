@@ -1,5 +1,5 @@
 //! Builds on a real kernel, from a Dockerfile to a running image.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests, which a harness of their own runs")]
+#![allow(clippy::unwrap_used, reason = "tests, which a harness of their own runs")]
 
 mod beside_buildah;
 mod corpus;
@@ -17,32 +17,35 @@ use support::*;
 use tokio_util::sync::CancellationToken;
 
 fn main() -> std::process::ExitCode {
-    run_tests(&[
-        ("stages_become_an_image", stages_become_an_image),
-        ("what_is_known_is_not_done_again", what_is_known_is_not_done_again),
-        ("a_failing_command_says_where", a_failing_command_says_where),
-        ("secrets_stay_secret", secrets_stay_secret),
-        ("every_flag_does_what_it_says", corpus::every_flag_does_what_it_says),
-        ("sources_are_found_as_documented", corpus::sources_are_found_as_documented),
-        ("instructions_of_the_configuration", corpus::instructions_of_the_configuration),
-        ("arguments_are_inherited", corpus::arguments_are_inherited),
-        ("triggers_run_in_the_image_that_builds_on_them", corpus::triggers_run_in_the_image_that_builds_on_them),
-        ("named_contexts_stand_for_stages_and_images", corpus::named_contexts_stand_for_stages_and_images),
-        ("the_rules_of_the_reference_hold", reference::the_rules_of_the_reference_hold),
-        ("images_are_configured_as_the_reference_says", reference::images_are_configured_as_the_reference_says),
-        ("what_the_reference_forbids_is_refused", reference::what_the_reference_forbids_is_refused),
-        ("mounts_are_there_and_leave_no_trace", running::mounts_are_there_and_leave_no_trace),
-        ("cache_mounts_outlive_builds", running::cache_mounts_outlive_builds),
-        ("the_builder_has_settings_of_its_own", running::the_builder_has_settings_of_its_own),
-        ("a_canceled_build_leaves_nothing", running::a_canceled_build_leaves_nothing),
-        ("a_killed_daemons_build_is_swept_away", running::a_killed_daemons_build_is_swept_away),
-        ("the_same_step_of_two_builds_runs_once", running::the_same_step_of_two_builds_runs_once),
-        ("the_cache_keeps_to_its_limit", running::the_cache_keeps_to_its_limit),
-        ("a_closed_engine_unlocks_the_cache", running::a_closed_engine_unlocks_the_cache),
-        ("results_go_where_they_are_asked", outputs::results_go_where_they_are_asked),
-        ("the_same_sources_make_the_same_bytes", outputs::the_same_sources_make_the_same_bytes),
-        ("buildah_makes_the_same_images", beside_buildah::buildah_makes_the_same_images),
-    ])
+    run_tests(
+        &[
+            ("stages_become_an_image", stages_become_an_image),
+            ("what_is_known_is_not_done_again", what_is_known_is_not_done_again),
+            ("a_failing_command_says_where", a_failing_command_says_where),
+            ("secrets_stay_secret", secrets_stay_secret),
+            ("every_flag_does_what_it_says", corpus::every_flag_does_what_it_says),
+            ("sources_are_found_as_documented", corpus::sources_are_found_as_documented),
+            ("instructions_of_the_configuration", corpus::instructions_of_the_configuration),
+            ("arguments_are_inherited", corpus::arguments_are_inherited),
+            ("triggers_run_in_the_image_that_builds_on_them", corpus::triggers_run_in_the_image_that_builds_on_them),
+            ("named_contexts_stand_for_stages_and_images", corpus::named_contexts_stand_for_stages_and_images),
+            ("the_rules_of_the_reference_hold", reference::the_rules_of_the_reference_hold),
+            ("images_are_configured_as_the_reference_says", reference::images_are_configured_as_the_reference_says),
+            ("what_the_reference_forbids_is_refused", reference::what_the_reference_forbids_is_refused),
+            ("mounts_are_there_and_leave_no_trace", running::mounts_are_there_and_leave_no_trace),
+            ("cache_mounts_outlive_builds", running::cache_mounts_outlive_builds),
+            ("the_builder_has_settings_of_its_own", running::the_builder_has_settings_of_its_own),
+            ("a_canceled_build_leaves_nothing", running::a_canceled_build_leaves_nothing),
+            ("a_killed_daemons_build_is_swept_away", running::a_killed_daemons_build_is_swept_away),
+            ("the_same_step_of_two_builds_runs_once", running::the_same_step_of_two_builds_runs_once),
+            ("the_cache_keeps_to_its_limit", running::the_cache_keeps_to_its_limit),
+            ("a_closed_engine_unlocks_the_cache", running::a_closed_engine_unlocks_the_cache),
+            ("results_go_where_they_are_asked", outputs::results_go_where_they_are_asked),
+            ("the_same_sources_make_the_same_bytes", outputs::the_same_sources_make_the_same_bytes),
+            ("buildah_makes_the_same_images", beside_buildah::buildah_makes_the_same_images),
+        ],
+        &[],
+    )
 }
 
 /// A build's outcome and its events.

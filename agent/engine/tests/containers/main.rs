@@ -1,5 +1,5 @@
 //! Containers on a real kernel, from create to remove.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests, which a harness of their own runs")]
+#![allow(clippy::unwrap_used, reason = "tests, which a harness of their own runs")]
 
 mod care;
 mod logs;
@@ -11,30 +11,36 @@ use hoist_proto::spec::*;
 use support::*;
 
 fn main() -> std::process::ExitCode {
-    run_tests(&[
-        ("a_command_runs_and_leaves_nothing", a_command_runs_and_leaves_nothing),
-        ("what_cannot_start_says_why", what_cannot_start_says_why),
-        ("input_reaches_the_command", input_reaches_the_command),
-        ("a_terminal_is_a_terminal", a_terminal_is_a_terminal),
-        ("execs_run_beside_the_command", execs_run_beside_the_command),
-        ("stop_asks_and_then_kills", care::stop_asks_and_then_kills),
-        ("users_and_names_are_the_containers_own", users_and_names_are_the_containers_own),
-        ("volumes_are_filled_and_shared", volumes_are_filled_and_shared),
-        ("secrets_and_configs_are_files", secrets_and_configs_are_files),
-        ("policies_restart_what_fails", care::policies_restart_what_fails),
-        ("health_is_found_out", care::health_is_found_out),
-        ("pause_stops_everything", care::pause_stops_everything),
-        ("logs_are_kept_and_followed", logs::logs_are_kept_and_followed),
-        ("compressed_logs_are_read_and_followed", logs::compressed_logs_are_read_and_followed),
-        ("lines_go_to_the_journal", logs::lines_go_to_the_journal),
-        ("a_slow_reader_loses_nothing", logs::a_slow_reader_loses_nothing),
-        ("files_go_in_and_out", files_go_in_and_out),
-        ("limits_are_kept_and_changed", limits_are_kept_and_changed),
-        ("files_keep_to_a_limit_of_size", files_keep_to_a_limit_of_size),
-        ("networks_connect_by_name", networks_connect_by_name),
-        ("apparmor_confines_containers", apparmor_confines_containers),
-        ("hooks_run_at_their_moments", care::hooks_run_at_their_moments),
-    ])
+    run_tests(
+        &[
+            ("a_command_runs_and_leaves_nothing", a_command_runs_and_leaves_nothing),
+            ("what_cannot_start_says_why", what_cannot_start_says_why),
+            ("input_reaches_the_command", input_reaches_the_command),
+            ("a_terminal_is_a_terminal", a_terminal_is_a_terminal),
+            ("execs_run_beside_the_command", execs_run_beside_the_command),
+            ("stop_asks_and_then_kills", care::stop_asks_and_then_kills),
+            ("users_and_names_are_the_containers_own", users_and_names_are_the_containers_own),
+            ("volumes_are_filled_and_shared", volumes_are_filled_and_shared),
+            ("secrets_and_configs_are_files", secrets_and_configs_are_files),
+            ("policies_restart_what_fails", care::policies_restart_what_fails),
+            ("health_is_found_out", care::health_is_found_out),
+            ("pause_stops_everything", care::pause_stops_everything),
+            ("logs_are_kept_and_followed", logs::logs_are_kept_and_followed),
+            ("compressed_logs_are_read_and_followed", logs::compressed_logs_are_read_and_followed),
+            ("lines_go_to_the_journal", logs::lines_go_to_the_journal),
+            ("a_slow_reader_loses_nothing", logs::a_slow_reader_loses_nothing),
+            ("files_go_in_and_out", files_go_in_and_out),
+            ("limits_are_kept_and_changed", limits_are_kept_and_changed),
+            ("size_limit_is_refused_without_project_quotas", size_limit_is_refused_without_project_quotas),
+            ("networks_connect_by_name", networks_connect_by_name),
+            ("apparmor_profile_is_loaded_only_if_enabled", apparmor_profile_is_loaded_only_if_enabled),
+            ("hooks_run_at_their_moments", care::hooks_run_at_their_moments),
+        ],
+        &[
+            ("files_keep_to_a_limit_of_size", files_keep_to_a_limit_of_size),
+            ("apparmor_confines_containers", apparmor_confines_containers),
+        ],
+    )
 }
 
 const EMPTY: &str = "containers [] run [] snapshots [] volumes [] netns [] secrets [] mounts 0 cgroups 0";
@@ -246,27 +252,32 @@ fn users_and_names_are_the_containers_own() {
     });
 }
 
-/// Only a kernel with AppArmor shows that it works.
-fn apparmor_confines_containers() {
+fn apparmor_profile_is_loaded_only_if_enabled() {
     machine(|m| async move {
         let engine = m.engine().await;
         let is_enabled = std::fs::read("/sys/module/apparmor/parameters/enabled").is_ok_and(|text| text == b"Y\n");
         assert_eq!(engine.apparmor_profile().await, is_enabled.then_some("hoist-default"));
-        if is_enabled {
-            let tries = "cat /proc/self/attr/current; mount -t tmpfs x /etc 2>/dev/null || echo refused";
-            let with = |apparmor: Option<&str>| {
-                let apparmor = apparmor.map(str::to_owned);
-                let security = Security { cap_add: vec!["SYS_ADMIN".into()], apparmor, ..Security::default() };
-                ContainerSpec { security, ..spec(tries) }
-            };
-            for (profile, expected) in [
-                (None, "hoist-default (enforce)\nrefused\n"),
-                (Some("docker-default"), "hoist-default (enforce)\nrefused\n"),
-                (Some("unconfined"), "unconfined\n"),
-            ] {
-                let (_, out, err) = run(&engine, with(profile)).await;
-                assert_eq!(out, expected, "{profile:?}: {err}");
-            }
+        engine.close().await;
+    });
+}
+
+/// Needs a kernel with AppArmor.
+fn apparmor_confines_containers() {
+    machine(|m| async move {
+        let engine = m.engine().await;
+        let tries = "cat /proc/self/attr/current; mount -t tmpfs x /etc 2>/dev/null || echo refused";
+        let with = |apparmor: Option<&str>| {
+            let apparmor = apparmor.map(str::to_owned);
+            let security = Security { cap_add: vec!["SYS_ADMIN".into()], apparmor, ..Security::default() };
+            ContainerSpec { security, ..spec(tries) }
+        };
+        for (profile, expected) in [
+            (None, "hoist-default (enforce)\nrefused\n"),
+            (Some("docker-default"), "hoist-default (enforce)\nrefused\n"),
+            (Some("unconfined"), "unconfined\n"),
+        ] {
+            let (_, out, err) = run(&engine, with(profile)).await;
+            assert_eq!(out, expected, "{profile:?}: {err}");
         }
         engine.prune(PruneOptions::default()).await.unwrap();
         engine.close().await;
@@ -464,13 +475,13 @@ fn limits_are_kept_and_changed() {
     });
 }
 
-/// Limits apply if the kernel has project quotas (the virtual machine's does); otherwise they are refused.
-fn files_keep_to_a_limit_of_size() {
+fn limited(command: &str) -> ContainerSpec {
+    let storage_options = [("size".to_owned(), "8M".to_owned())].into();
+    ContainerSpec { storage_options, ..spec(command) }
+}
+
+fn size_limit_is_refused_without_project_quotas() {
     machine(|m| async move {
-        let limited = |command: &str| {
-            let storage_options = [("size".to_owned(), "8M".to_owned())].into();
-            ContainerSpec { storage_options, ..spec(command) }
-        };
         for (option, value, why) in
             [("colour", "red", "there is only \"size\""), ("size", "many", "invalid size"), ("size", "0", "above zero")]
         {
@@ -487,7 +498,12 @@ fn files_keep_to_a_limit_of_size() {
         assert_eq!(refused.kind(), ErrorKind::InvalidParameter);
         assert_eq!(m.traces(), before);
         engine.close().await;
+    });
+}
 
+/// Needs a kernel with project quotas.
+fn files_keep_to_a_limit_of_size() {
+    machine(|m| async move {
         let disk = m.root().join("disk");
         std::fs::File::create(&disk).unwrap().set_len(128 << 20).unwrap();
         let run = |program: &str, arguments: &[&str]| {
@@ -497,10 +513,8 @@ fn files_keep_to_a_limit_of_size() {
         };
         let (image, place) = (disk.display().to_string(), m.data().display().to_string());
         run("mkfs.ext4", &["-q", "-O", "quota,project", "-E", "quotatype=prjquota", &image]).unwrap();
-        if let Err(why) = run("mount", &["-t", "ext4", "-o", "loop,prjquota", &image, &place]) {
-            println!("not tried: a kernel with project quotas is needed: {}", why.trim());
-            return;
-        }
+        std::fs::create_dir(m.data()).unwrap();
+        run("mount", &["-t", "ext4", "-o", "loop,prjquota", &image, &place]).unwrap();
         let engine = m.engine().await;
         let fill = "dd if=/dev/zero of=/full bs=64k count=256 2>&1; stat -c %s /full; df -k / | grep -o ' 8192 '";
         for _ in 0..2 {

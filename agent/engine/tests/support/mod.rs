@@ -14,6 +14,7 @@ use hoist_image::{BuiltinImage, ContainerConfig, Images, Options};
 use hoist_network::Networks;
 use hoist_proto::spec::ContainerSpec;
 use hoist_volume::Volumes;
+use libtest_mimic::{Arguments, Failed, Trial};
 use nix::mount::{MntFlags, MsFlags};
 use nix::sched::{CloneFlags, unshare};
 
@@ -173,7 +174,7 @@ fn busybox() -> BuiltinImage {
 
 /// Runs a test with its own machine in separate namespaces.
 pub fn machine<F: Future<Output = ()>>(test: impl FnOnce(std::rc::Rc<Machine>) -> F) {
-    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
+    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).expect("the test needs root; run it with tests/run");
     nix::mount::mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let machine = std::rc::Rc::new(Machine { dir: tempfile::tempdir().unwrap() });
@@ -238,30 +239,18 @@ pub async fn log(engine: &Engine, container: &str, options: LogOptions) -> Vec<S
 /// A test: its name and function.
 pub type Test = (&'static str, fn());
 
-/// Runs a test program without the standard harness; supports the test runner's `--list` and `--exact`.
-pub fn run_tests(tests: &[Test]) -> std::process::ExitCode {
+/// The `main` of a test program. It cannot have the standard harness, because it must begin with the guard.
+///
+/// `vm_tests` need a kernel feature that not every machine has. They are ignored, and `tests/run --vm` runs them.
+pub fn run_tests(tests: &[Test], vm_tests: &[Test]) -> std::process::ExitCode {
     hoist_runtime::guard();
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let has = |word: &str| arguments.iter().any(|argument| argument == word);
-    if has("--list") {
-        if !has("--ignored") {
-            for (name, _) in tests {
-                println!("{name}: test");
-            }
-        }
-        return std::process::ExitCode::SUCCESS;
-    }
-    let wanted: Vec<&String> = arguments.iter().filter(|argument| !argument.starts_with('-')).collect();
-    let chosen = tests.iter().filter(|(name, _)| {
-        wanted.is_empty()
-            || wanted.iter().any(|word| if has("--exact") { *name == *word } else { name.contains(*word) })
-    });
-    let mut failed = false;
-    for (name, test) in chosen {
+    let trial = |&(name, test): &Test| {
         // Each test runs in its own thread, which creates its own namespaces.
-        let good = std::thread::spawn(*test).join().is_ok();
-        println!("test {name} ... {}", if good { "ok" } else { "FAILED" });
-        failed |= !good;
-    }
-    if failed { std::process::ExitCode::FAILURE } else { std::process::ExitCode::SUCCESS }
+        Trial::test(name, move || std::thread::spawn(test).join().map_err(|_| Failed::without_message()))
+    };
+    let ignored = vm_tests.iter().map(|test| trial(test).with_ignored_flag(true));
+    let mut arguments = Arguments::from_args();
+    // The tests of one process share its zygote and its children.
+    arguments.test_threads = Some(1);
+    libtest_mimic::run(&arguments, tests.iter().map(trial).chain(ignored).collect()).exit_code()
 }

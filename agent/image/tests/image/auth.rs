@@ -16,7 +16,8 @@ fn again_with_path(test: &str, dir: &Path) {
     let exe = std::env::current_exe().unwrap();
     let mut command = std::process::Command::new(exe);
     let output = command.args(["--exact", test]).env("PATH", path).env("HELPER_DIR", dir).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
 }
 
 const HELPER: &str = r#"#!/bin/sh
@@ -38,7 +39,7 @@ async fn helper_programs_give_credentials() {
         fs_err::set_permissions(&program, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
         let config = r#"{"credsStore":"test","auths":{"file.example":{"auth":"YTpi"}}}"#;
         fs_err::write(dir.path().join("config.json"), config).unwrap();
-        return again_with_path("helper_programs_give_credentials", dir.path());
+        return again_with_path("auth::helper_programs_give_credentials", dir.path());
     };
     let file = Path::new(&dir).join("config.json");
     let ask = |domain: &'static str| stored_credentials(&file, domain);

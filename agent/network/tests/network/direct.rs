@@ -240,7 +240,40 @@ fn the_default_network_follows_the_settings() {
 }
 
 /// If the kernel does not support ipvlan, creating such a network fails. Otherwise its containers share a link address.
+fn ipvlan(name: &str, parent: &str, mode: &str, subnet: &str) -> NetworkSpec {
+    let mut spec = wired(name, parent, "", subnet);
+    spec.driver = "ipvlan".into();
+    spec.options.remove("macvlan_mode");
+    spec.options.insert("ipvlan_mode".into(), mode.into());
+    spec
+}
+
 #[test]
+fn ipvlan_network_needs_valid_options_and_kernel_support() {
+    machine(async |machine| {
+        ip("link add wire type veth peer name far");
+        let networks = machine.networks().await;
+        let before = machine.traces();
+        for (mode, flag, why) in [("l4", "bridge", "l2, l3 or l3s"), ("l2", "loud", "bridge, private or vepa")] {
+            let mut spec = ipvlan("x", "wire", mode, "192.0.2.0/24");
+            spec.options.insert("ipvlan_flag".into(), flag.into());
+            assert!(networks.create(spec).await.unwrap_err().to_string().contains(why));
+        }
+        let supported = try_ip("link add try link wire type ipvlan mode l2") && try_ip("link delete try");
+        let created = networks.create(ipvlan("lan", "wire", "l2", "192.0.2.0/24")).await;
+        if supported {
+            created.unwrap();
+            networks.remove("lan").await.unwrap();
+        } else {
+            let error = created.unwrap_err().to_string();
+            assert!(error.contains("not every kernel supports"), "{error}");
+        }
+        assert_eq!(machine.traces(), before);
+    });
+}
+
+#[test]
+#[ignore = "needs a kernel with ipvlan; tests/run --vm runs it"]
 fn containers_may_share_the_wires_address() {
     machine(async |machine| {
         let router = Inside::neighbour("192.0.2.9/24", "192.0.2.1/24");
@@ -250,30 +283,11 @@ fn containers_may_share_the_wires_address() {
         let wire = format!("w{wire}");
         let networks = machine.networks().await;
         let before = machine.traces();
-        let shared = |name: &str, mode: &str, subnet: &str| {
-            let mut spec = wired(name, &wire, "", subnet);
-            spec.driver = "ipvlan".into();
-            spec.options.remove("macvlan_mode");
-            spec.options.insert("ipvlan_mode".into(), mode.into());
-            spec
-        };
-        for (mode, flag, why) in [("l4", "bridge", "l2, l3 or l3s"), ("l2", "loud", "bridge, private or vepa")] {
-            let mut spec = shared("x", mode, "192.0.2.0/24");
-            spec.options.insert("ipvlan_flag".into(), flag.into());
-            assert!(networks.create(spec).await.unwrap_err().to_string().contains(why));
-        }
-        let has = try_ip(&format!("link add try link {wire} type ipvlan mode l2")) && try_ip("link delete try");
+        let shared = |name: &str, mode: &str, subnet: &str| ipvlan(name, &wire, mode, subnet);
         let mut spec = shared("lan", "l2", "192.0.2.0/24");
         spec.ipam.pools[0].ip_range = Some("192.0.2.64/26".into());
         spec.ipam.pools[0].gateway = Some("192.0.2.1".parse().unwrap());
-        let made = networks.create(spec).await;
-        if !has {
-            let error = made.unwrap_err().to_string();
-            assert!(error.contains("not every kernel supports"), "{error}");
-            assert_eq!(machine.traces(), before);
-            return;
-        }
-        made.unwrap();
+        networks.create(spec).await.unwrap();
         let attached = networks.attach("a", on("lan", "a")).await.unwrap();
         let a = Inside::new(&attached.sandbox.path);
         assert!(a.ip("-d link show eth0").contains("ipvlan  mode l2"), "{}", a.ip("-d link show eth0"));

@@ -118,16 +118,21 @@ fn a_firewall_that_is_not_iptables_is_told_with_its_remedy() {
         run_shell(remedy);
         assert!(outside.reaches("198.51.100.1:8080"));
         assert_eq!(networks.warnings().await, Vec::<String>::new());
+    });
+}
 
-        // The legacy iptables, if the kernel supports it.
-        let legacy = std::process::Command::new("iptables-legacy").args(["-P", "FORWARD", "DROP"]).output();
-        if legacy.is_ok_and(|output| output.status.success()) {
-            assert!(!outside.reaches("198.51.100.1:8080"));
-            let warnings = networks.warnings().await;
-            run_shell(warnings[0].split_once("run: ").unwrap().1);
-            assert!(outside.reaches("198.51.100.1:8080"));
-            assert_eq!(networks.warnings().await, Vec::<String>::new());
-        }
+#[test]
+fn legacy_iptables_that_drops_forwarded_packets_is_reported_with_its_remedy() {
+    machine(async |machine| {
+        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let networks = machine.networks().await;
+        web(&networks, "a", "bridge", "8080:80").await;
+        run("iptables-legacy", "-P FORWARD DROP");
+        assert!(!outside.reaches("198.51.100.1:8080"));
+        let warnings = networks.warnings().await;
+        run_shell(warnings[0].split_once("run: ").unwrap().1);
+        assert!(outside.reaches("198.51.100.1:8080"));
+        assert_eq!(networks.warnings().await, Vec::<String>::new());
     });
 }
 

@@ -180,14 +180,22 @@ fn ids_of_a_bind_mount_are_mapped() {
     bundle.mount(json!({"destination": "/data", "type": "bind", "source": shared, "options": ["bind", "idmap"],
         "uidMappings": map, "gidMappings": map}));
     let done = bundle.run();
-    if done.code != 0 && done.err.contains("map the ids of mount") {
-        // tmpfs does not support this before Linux 6.3; the error names the mount.
-        assert!(done.err.contains("Invalid argument") && done.err.contains("/data"), "{}", done.err);
-        return;
-    }
     // The file system's user 0 appears as 5000; the container's user 0 does not exist in the file system.
     assert_eq!(done.out, "5000 5000\n", "{}", done.err);
     assert!(done.err.contains("Value too large"), "{}", done.err);
+}
+
+#[test]
+fn mapping_ids_on_a_file_system_without_support_names_the_mount() {
+    let mut bundle = Bundle::new("true");
+    let map = json!([{"containerID": 0, "hostID": 5000, "size": 1000}]);
+    bundle.mount(json!({"destination": "/data", "type": "bind", "source": "/sys/class", "options": ["bind", "idmap"],
+        "uidMappings": map, "gidMappings": map}));
+    let done = bundle.run();
+    assert_ne!(done.code, 0);
+    for part in ["map the ids of mount", "Invalid argument", "/data"] {
+        assert!(done.err.contains(part), "{}", done.err);
+    }
 }
 
 #[test]

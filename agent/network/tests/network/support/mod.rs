@@ -22,7 +22,8 @@ use nix::sched::{CloneFlags, setns, unshare};
 /// Runs a test on a separate machine, which is removed with the thread.
 pub fn machine<F: Future<Output = ()>>(test: impl FnOnce(Machine) -> F + Send + 'static) {
     let thread = std::thread::spawn(move || {
-        unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
+        unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
+            .expect("the test needs root; run it with tests/run");
         nix::mount::mount(
             None::<&str>,
             "/",
