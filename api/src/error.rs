@@ -1,6 +1,7 @@
 //! Converts every error to Docker's format: a status code and `{"message": …}`.
 
 use axum::{
+    Json,
     http::StatusCode,
     response::{IntoResponse, Response},
 };
@@ -8,8 +9,6 @@ use hoist_engine::{EngineError, ErrorKind};
 use hoist_toolbox::chain;
 
 use hoist_cluster::MemberError;
-
-use crate::json::Json;
 
 /// The error of a handler.
 #[derive(Debug, Clone, PartialEq, Eq)]

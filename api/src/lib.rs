@@ -21,7 +21,6 @@ mod docker;
 pub mod error;
 pub mod history;
 mod hoist;
-mod json;
 mod link_names;
 pub mod metrics;
 pub mod pages;

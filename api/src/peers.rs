@@ -4,7 +4,7 @@
 //! tells a manager whether a name refers to an image that was just built here.
 
 use axum::{
-    Router,
+    Json, Router,
     body::Body,
     extract::{Path, Query, State as With},
     http::{HeaderMap, StatusCode, header},
@@ -18,7 +18,6 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio_util::io::ReaderStream;
 
 use super::error::ApiError;
-use crate::json::Json;
 
 const PART: usize = 256 << 10;
 

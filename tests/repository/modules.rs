@@ -4,6 +4,7 @@
 //! Each crate has a table in `tests/repository/modules/`. A module is a file or a folder; what it contains is its own business.
 
 mod agent;
+mod api;
 mod manager;
 mod read;
 

@@ -4,7 +4,6 @@
 //! The daemon itself stays in the host's namespace, so that pulls and the like are as fast as for root. As a thread that
 //! has entered another namespace cannot return, each side has threads that do its work.
 
-use std::any::Any;
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -140,11 +139,6 @@ impl Worker {
 
     /// Runs `f` in the thread and waits for it. A panic continues in the caller.
     fn run<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> T {
-        *self.run_any(Box::new(move || Box::new(f()))).downcast().expect("the function returns a T")
-    }
-
-    /// This function is not generic, because compiling a channel for every kind of result would take long.
-    fn run_any(&self, f: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box<dyn Any + Send> {
         let (sender, result) = channel();
         let work = move || drop(sender.send(catch_unwind(AssertUnwindSafe(f))));
         self.0.send(Box::new(work)).expect("the thread runs as long as this exists");

@@ -1,6 +1,9 @@
 //! Credentials in requests, and `POST /auth`.
 
-use axum::http::{HeaderMap, StatusCode};
+use axum::{
+    Json,
+    http::{HeaderMap, StatusCode},
+};
 use base64::{
     Engine as _, alphabet,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
@@ -8,7 +11,6 @@ use base64::{
 use hoist_image::Credentials;
 use hoist_proto::spec::RegistryAuth;
 
-use crate::json::Json;
 use crate::{
     body::{self, JsonBody},
     dto::{image::AuthConfig, system::AuthResponse},

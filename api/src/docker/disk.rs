@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use axum::extract::State as With;
+use axum::{Json, extract::State as With};
 use hoist_engine::{Container, ListOptions};
 use hoist_image::{ImageSummary, ListFilter};
 use hoist_proto::clock::Timestamp;
 
 use super::{containers::list::sized_summary, images, volumes};
-use crate::json::Json;
 use crate::{
     State,
     dto::{

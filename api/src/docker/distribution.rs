@@ -1,13 +1,13 @@
 //! `GET /distribution/{name}/json`: returns information about an image at a registry.
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::HeaderMap,
 };
 use hoist_image::Reference;
 
 use super::auth;
-use crate::json::Json;
 use crate::{State, dto::image::Distribution, error::ApiError};
 
 pub async fn inspect(

@@ -1,6 +1,7 @@
 //! `/containers/{id}/exec` and `/exec/{id}`.
 
 use axum::{
+    Json,
     body::Bytes,
     extract::{Path, Request, State as With},
     http::StatusCode,
@@ -9,7 +10,6 @@ use axum::{
 use hoist_engine::{AttachOptions, ExecSpec, TerminalSize};
 
 use super::containers::lifecycle::terminal_size;
-use crate::json::Json;
 use crate::{
     State,
     body::{self, JsonBody},

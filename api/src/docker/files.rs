@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, str::FromStr};
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::StatusCode,
 };
@@ -11,7 +12,6 @@ use hoist_engine::Actor;
 use hoist_manager::control::{FileChange, StoredFile};
 use hoist_proto::spec::DriverChoice;
 
-use crate::json::Json;
 use crate::{
     State,
     body::JsonBody,

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::State as With;
+use axum::{Json, extract::State as With};
 use hoist_engine::{ListOptions, OciRuntime, Status};
 use hoist_toolbox::blocking;
 
 use super::ping;
-use crate::json::Json;
 use crate::{
     State,
     dto::system::{

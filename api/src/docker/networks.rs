@@ -7,6 +7,7 @@ pub use spanning::to_leader;
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::StatusCode,
 };
@@ -14,7 +15,6 @@ use hoist_engine::Actor;
 use hoist_network::{Endpoint, Network, Subnet};
 use hoist_proto::spec::{IpamPool, IpamSpec, NetworkSpec, OVERLAY};
 
-use crate::json::Json;
 use crate::{
     State,
     body::JsonBody,

@@ -1,6 +1,7 @@
 //! `/nodes`
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::StatusCode,
 };
@@ -9,7 +10,6 @@ use hoist_proto::spec::Node;
 use serde_json::Value;
 
 use super::swarm::manager;
-use crate::json::Json;
 use crate::{State, body::JsonBody, dto::swarm as dto, error::ApiError, params::Params, translate::swarm as translate};
 
 /// `GET /nodes`

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use axum::{
+    Json,
     http::{HeaderMap, HeaderName, HeaderValue, header},
     response::IntoResponse,
 };
 
-use crate::json::Json;
 use crate::{
     dto::system::{Component, PlatformName, Version},
     version::ApiVersion,

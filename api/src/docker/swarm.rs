@@ -1,12 +1,11 @@
 //! `/swarm`, the responses of a node outside a cluster to requests about one, and plugins, which Hoist does not have.
 
-use axum::{extract::State as With, http::StatusCode};
+use axum::{Json, extract::State as With, http::StatusCode};
 use hoist_link::UnlockKey;
 use hoist_manager::control::{Control, ControlError};
 use hoist_proto::spec::ClusterSpec;
 use serde_json::{Value, json};
 
-use crate::json::Json;
 use crate::{
     State,
     body::JsonBody,

@@ -2,14 +2,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use axum::extract::{Path, State as With};
+use axum::{
+    Json,
+    extract::{Path, State as With},
+};
 use hoist_manager::control::Control;
 use hoist_proto::{
     id::{NetworkId, ServiceId},
     spec::{ClusterNetwork, Service, Task, TaskState},
 };
 
-use crate::json::Json;
 use crate::{
     State,
     docker::swarm,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::StatusCode,
 };
@@ -10,7 +11,6 @@ use hoist_engine::Actor;
 use hoist_proto::spec::VolumeSpec;
 use hoist_volume::{PruneOptions, Volume, Volumes};
 
-use crate::json::Json;
 use crate::{
     State, body::OptionalBody, dto::volume as dto, error::ApiError, params::Params, translate::time,
     version::ApiVersion,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, os::fd::AsFd, sync::Arc};
 
 use axum::{
+    Json,
     body::Body,
     extract::{Path, State as With},
     http::{StatusCode, header},
@@ -24,7 +25,6 @@ use serde::{Deserialize, Serialize};
 use tokio_util::io::SyncIoBridge;
 
 use crate::body::ExactBody;
-use crate::json::Json;
 use crate::{
     State,
     build::{self, Asking, ReadyContext, Run, Waiting},

@@ -6,11 +6,11 @@
 use std::{pin::Pin, sync::Arc};
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::StatusCode,
 };
 
-use crate::json::Json;
 use crate::{
     State,
     body::{JsonBody, OptionalBody},

@@ -5,6 +5,7 @@ mod nodes;
 use std::{collections::BTreeMap, os::unix::fs::MetadataExt};
 
 use axum::{
+    Json,
     body::Body,
     extract::{Request, State as With},
     http::{Method, StatusCode, header},
@@ -17,7 +18,6 @@ use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::json::Json;
 use crate::{
     State, body::JsonBody, dto::device::Devices as Listed, error::ApiError, params::Params, peer::Peer, proxy::to_node,
 };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode},
 };
@@ -11,7 +12,6 @@ use hoist_proto::spec::{
     UsageRow,
 };
 
-use crate::json::Json;
 use crate::{State, body::ExactBody, docker::auth, error::ApiError, params::Params, peer::Peer, proxy::said_on};
 
 /// `GET /hoist/v1/jobs`; with `me=true` only the caller's jobs.

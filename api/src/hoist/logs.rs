@@ -8,12 +8,11 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use axum::{extract::State as With, http::Uri};
+use axum::{Json, extract::State as With, http::Uri};
 use futures_util::{StreamExt, future::join_all, stream};
 use hoist_engine::{Container, ErrorKind, ListOptions, LogEntry, LogSearch, StreamKind};
 use hoist_proto::{id::ContainerId, label, spec::Node};
 
-use crate::json::Json;
 use crate::{
     State,
     dto::log::{Found, Line},

@@ -1,9 +1,8 @@
 //! `/hoist/v1/network`
 
-use axum::extract::State as With;
+use axum::{Json, extract::State as With};
 
 use crate::State;
-use crate::json::Json;
 
 /// Returns a sentence, with its remedy, for each thing on this machine that keeps containers from the network or others
 /// from published ports.

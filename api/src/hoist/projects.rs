@@ -3,6 +3,7 @@
 pub mod containers;
 
 use axum::{
+    Json,
     body::Body,
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode, header},
@@ -18,7 +19,6 @@ use hoist_proto::spec::{
 use hoist_store::{ProposeError, StoreError};
 use serde::Serialize;
 
-use crate::json::Json;
 use crate::{
     State,
     body::{ExactBody, JsonBody, OptionalBody},

@@ -1,10 +1,9 @@
 //! Saves and restores the cluster's whole state.
 
-use axum::{body::Bytes, extract::State as With, http::HeaderMap};
+use axum::{Json, body::Bytes, extract::State as With, http::HeaderMap};
 use hoist_cluster::Restore;
 use hoist_link::UnlockKey;
 
-use crate::json::Json;
 use crate::{
     State,
     docker::swarm::{advertised, manager},

@@ -1,12 +1,13 @@
 //! Finds and runs the program `criu`.
 
-use serde::Deserialize;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+
+use serde::Deserialize;
 
 use super::{CheckpointError, io_error};
 

@@ -6,6 +6,7 @@ pub mod params;
 use std::sync::Arc;
 
 use axum::{
+    Json,
     body::Body,
     extract::State as With,
     http::{HeaderMap, header},
@@ -20,7 +21,6 @@ use serde_json::{Value, json};
 
 use self::classic::Classic;
 use super::images::reader;
-use crate::json::Json;
 use crate::{
     State,
     build::{self, ReadyContext, Run, Waiting},

@@ -1,6 +1,7 @@
 //! A container's changes: `changes`, `export`, `commit`.
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::{StatusCode, header},
     response::{IntoResponse, Response},
@@ -8,7 +9,6 @@ use axum::{
 use hoist_image::{ChangeKind, CommitOptions, ContainerConfig};
 use serde_json::{Value, json};
 
-use crate::json::Json;
 use crate::{
     State,
     body::OptionalBody,

@@ -1,13 +1,13 @@
 //! `/containers/{id}/checkpoints`, as in dockerd with experimental features.
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::StatusCode,
 };
 use hoist_engine::CheckpointOptions;
 use serde::Deserialize;
 
-use crate::json::Json;
 use crate::{State, body::JsonBody, dto::container::Checkpoint, error::ApiError, params::Params};
 
 /// The request's body.

@@ -1,8 +1,7 @@
 //! `POST /containers/create`.
 
-use axum::{extract::State as With, http::StatusCode};
+use axum::{Json, extract::State as With, http::StatusCode};
 
-use crate::json::Json;
 use crate::{
     State,
     body::JsonBody,

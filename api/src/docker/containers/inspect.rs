@@ -1,8 +1,10 @@
 //! `GET /containers/{id}/json` and `GET /containers/{id}/top`.
 
-use axum::extract::{Path, State as With};
+use axum::{
+    Json,
+    extract::{Path, State as With},
+};
 
-use crate::json::Json;
 use crate::{
     State,
     dto::container::{Inspect, Top},

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::StatusCode,
 };
 use hoist_engine::{EngineError, PruneOptions, RemoveOptions, StopOptions, TerminalSize, Timeout};
 
-use crate::json::Json;
 use crate::{State, dto::container::ContainersPruned, error::ApiError, params::Params, version::ApiVersion};
 
 type Answer = Result<StatusCode, ApiError>;

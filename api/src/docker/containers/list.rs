@@ -1,11 +1,10 @@
 //! `GET /containers/json`.
 
-use axum::extract::State as With;
+use axum::{Json, extract::State as With};
 use hoist_engine::{Container, ListOptions, Status};
 use hoist_proto::clock::Timestamp;
 use regex::Regex;
 
-use crate::json::Json;
 use crate::{
     State,
     dto::container::Summary,

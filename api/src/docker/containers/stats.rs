@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::{
+    Json,
     body::Body,
     extract::{Path, State as With},
     http::header,
@@ -11,7 +12,6 @@ use axum::{
 use hoist_engine::{EngineError, ErrorKind, Stats};
 use tokio::sync::Semaphore;
 
-use crate::json::Json;
 use crate::{State, dto::stats as dto, error::ApiError, params::Params, translate::time, version::ApiVersion};
 
 /// The time between two measurements.

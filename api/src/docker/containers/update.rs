@@ -1,9 +1,11 @@
 //! `POST /containers/{id}/update`.
 
-use axum::extract::{Path, State as With};
+use axum::{
+    Json,
+    extract::{Path, State as With},
+};
 use hoist_engine::UpdateOptions;
 
-use crate::json::Json;
 use crate::{
     State,
     body::JsonBody,

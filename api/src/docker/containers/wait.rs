@@ -1,6 +1,7 @@
 //! `POST /containers/{id}/wait`.
 
 use axum::{
+    Json,
     body::Body,
     extract::{Path, State as With},
     http::header,
@@ -9,7 +10,6 @@ use axum::{
 use bytes::Bytes;
 use hoist_engine::WaitCondition;
 
-use crate::json::Json;
 use crate::{
     State,
     dto::container::{WaitError, Waited},

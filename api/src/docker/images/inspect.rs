@@ -1,6 +1,7 @@
 //! Shows one image: all its properties, and its history.
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::{HeaderMap, header},
 };
@@ -8,7 +9,6 @@ use hoist_image::{ContainerConfig, Image, Platform};
 use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
-use crate::json::Json;
 use crate::{
     State,
     dto::{container::GraphDriver, image as dto},

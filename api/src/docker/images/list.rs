@@ -1,10 +1,9 @@
 //! `GET /images/json`.
 
-use axum::extract::State as With;
+use axum::{Json, extract::State as With};
 use hoist_image::{ContainerUse, ImageSummary, ListFilter, Variant};
 use hoist_toolbox::path_match;
 
-use crate::json::Json;
 use crate::{
     State,
     dto::image::{self as dto, Summary},

@@ -1,10 +1,9 @@
 //! Adds and removes names of images, and prunes them.
 
-use axum::{extract::State as With, http::StatusCode};
+use axum::{Json, extract::State as With, http::StatusCode};
 use hoist_image::{PruneOptions, RemoveOptions, Removed};
 
 use super::{inspect::platforms, publish, publish_with, pull::reference, used_by};
-use crate::json::Json;
 use crate::{State, dto::image as dto, error::ApiError, params::Params};
 
 /// `POST /images/{name}/tag`.

@@ -1,8 +1,7 @@
 //! `GET /images/search`.
 
-use axum::{extract::State as With, http::HeaderMap};
+use axum::{Json, extract::State as With, http::HeaderMap};
 
-use crate::json::Json;
 use crate::{State, docker::auth, dto::image::SearchResult, error::ApiError, params::Params};
 
 /// Docker Hub searches on a different host than it serves images from.

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{
+    Json,
     body::Body,
     extract::{Request, State as With},
     http::{Method, StatusCode},
@@ -15,7 +16,6 @@ use hoist_proto::spec::{ClusterNetwork, NetworkSpec, OVERLAY};
 use hoist_toolbox::json;
 
 use super::show_ipam;
-use crate::json::Json;
 use crate::{
     State,
     docker::swarm,

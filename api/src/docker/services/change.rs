@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::{
+    Json,
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode},
 };
@@ -13,7 +14,6 @@ use hoist_proto::{
     spec::ServiceSpec,
 };
 
-use crate::json::Json;
 use crate::{
     State,
     body::JsonBody,

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Path, State as With};
+use axum::{
+    Json,
+    extract::{Path, State as With},
+};
 use hoist_proto::spec::{Service, ServiceMode, Task, TaskState, UpdateConfig};
 
-use crate::json::Json;
 use crate::{
     State,
     docker::swarm,

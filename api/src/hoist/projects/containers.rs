@@ -7,6 +7,7 @@ use std::{
 };
 
 use axum::{
+    Json,
     body::Body,
     extract::{Path, Request, State as With},
     http::header,
@@ -26,7 +27,6 @@ use serde_json::json;
 use tokio_stream::StreamMap;
 use tokio_util::codec::{FramedRead, LinesCodec};
 
-use crate::json::Json;
 use crate::{
     State,
     docker::events,
