@@ -170,6 +170,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root; tests/run runs it"]
     fn other_users_are_kept_out_of_roots_that_let_them_in() {
         let dir = tempfile::tempdir().unwrap();
         let (data, run) = (dir.path().join("data"), dir.path().join("run"));

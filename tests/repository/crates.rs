@@ -332,6 +332,7 @@ fn routes_are_in_the_table() {
 /// Places where the command line reads JSON that is not a response of the API: its own files, those that users write,
 /// and what other programs print.
 const OWN_FILES: &[&str] = &[
+    "cli/apptainer/",
     "cli/compose/src/build/",
     "cli/compose/src/compose/providers.rs",
     "cli/compose/src/compose/remote.rs",

@@ -134,6 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root; tests/run runs it"]
     fn directories_are_private() {
         let dir = tempfile::tempdir().unwrap();
         let own = dir.path().join("a/own");

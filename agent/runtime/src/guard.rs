@@ -92,6 +92,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root; tests/run runs it"]
     fn a_read_only_mount_cannot_be_written() {
         cannot_be_written(read_only_mount().unwrap());
     }

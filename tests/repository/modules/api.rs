@@ -1,8 +1,54 @@
-//! The API server. Handlers use the modules that parse requests and write responses; only `routes` knows all of them.
+//! The API server. Its modules are not layered: the state and the proxy refer back to the handlers and their routes.
 
 use super::Rooms;
 
-const API: Rooms = Rooms { name: "api", folder: "api/src", layered: false, table: &[] };
+const API: Rooms = Rooms {
+    name: "api",
+    folder: "api/src",
+    layered: false,
+    table: &[
+        ("body", &["error"]),
+        ("build", &["buildkit", "docker", "error", "state"]),
+        ("buildkit", &["build", "docker", "error", "hoist", "params", "state", "stream"]),
+        (
+            "docker",
+            &["body", "build", "buildkit", "error", "params", "proxy", "state", "stream", "translate", "version"],
+        ),
+        ("error", &[]),
+        ("history", &["peer", "state"]),
+        (
+            "hoist",
+            &[
+                "body",
+                "build",
+                "docker",
+                "error",
+                "history",
+                "params",
+                "peer",
+                "proxy",
+                "state",
+                "stream",
+                "translate",
+                "version",
+            ],
+        ),
+        ("link_names", &["routes"]),
+        ("metrics", &["docker", "error", "state"]),
+        ("pages", &[]),
+        ("params", &["error"]),
+        ("peer", &["stream"]),
+        ("peers", &["error"]),
+        ("proxy", &["docker", "error", "peer", "routes", "state", "version"]),
+        ("routes", &["buildkit", "docker", "error", "history", "hoist", "proxy", "state"]),
+        ("serve", &["error", "link_names", "peer", "stream", "version"]),
+        ("state", &["build", "error", "history", "hoist", "proxy"]),
+        ("stream", &["docker", "error", "version"]),
+        ("translate", &["error", "version"]),
+        ("version", &["error"]),
+        ("visitors", &["peers", "proxy", "serve"]),
+    ],
+};
 
 #[test]
 fn api_modules_use_only_the_listed_siblings() {

@@ -161,6 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root; tests/run runs it"]
     fn files_are_opened_as_the_person_could() {
         let dir = tempfile::tempdir().unwrap();
         let (own, closed) = (dir.path().join("own"), dir.path().join("closed"));

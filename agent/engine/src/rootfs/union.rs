@@ -209,6 +209,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root; tests/run runs it"]
     fn upper_layers_hide_lower_ones() {
         let dir = tempfile::tempdir().unwrap();
         let (top, low) = (dir.path().join("top"), dir.path().join("low"));

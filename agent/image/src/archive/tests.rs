@@ -21,6 +21,7 @@ const MAKE: &str = r#"
 const LOOK: &str = "find . -mindepth 1 -printf '%p %y %#m %U %G %s %T@ %n %l\\n' | grep -v ' d ' | sort; find . -mindepth 1 -type d -printf '%p %#m %U %T@\\n' | sort; cat d/one d/n*";
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn what_is_archived_is_unpacked_the_same() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(MAKE, from.path());

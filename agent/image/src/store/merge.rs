@@ -109,6 +109,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root; tests/run runs it"]
     fn the_kernel_shows_the_same() {
         let dir = tempfile::tempdir().unwrap();
         run(

@@ -73,6 +73,7 @@ fn read(path: &Path) -> String {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn everything_is_kept() {
     let place = Place::new();
     let mut setuid = file("bin/su", "#!");
@@ -124,6 +125,7 @@ fn everything_is_kept() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn whiteouts_become_overlays_own() {
     let place = Place::new();
     place
@@ -156,6 +158,7 @@ fn whiteouts_become_overlays_own() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn plain_trees_keep_names_with_wh() {
     let place = Place::new();
     place.unpack(&tar(&[file(".wh.x", "1")]), &UnpackOptions::default()).unwrap();
@@ -163,6 +166,7 @@ fn plain_trees_keep_names_with_wh() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn names_that_lead_out_are_refused() {
     for path in ["../victim", "a/../../victim", "/../victim", "..", "./../victim", "a/b/../../../victim"] {
         let place = Place::new();
@@ -178,6 +182,7 @@ fn names_that_lead_out_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn links_never_lead_out() {
     let place = Place::new();
     let outside = place.outer.path().join("victim");
@@ -198,6 +203,7 @@ fn links_never_lead_out() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn writing_through_symbolic_links_stays_inside() {
     let place = Place::new();
     let outer = place.outer.path().to_str().unwrap().to_owned();
@@ -230,6 +236,7 @@ fn writing_through_symbolic_links_stays_inside() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn links_inside_are_followed_inside() {
     let place = Place::new();
     place
@@ -257,6 +264,7 @@ fn whiteouts_of_nothing_or_parents_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn overlays_own_attributes_are_not_taken_from_archives() {
     let place = Place::new();
     let mut dir = entry("d", EntryKind::Directory);
@@ -268,6 +276,7 @@ fn overlays_own_attributes_are_not_taken_from_archives() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn later_entries_replace_earlier_ones() {
     let place = Place::new();
     place.layer(&[file("x", "1"), bare(entry("x", EntryKind::Directory)), file("x/y", "2"), file("x", "3")]).unwrap();
@@ -280,6 +289,7 @@ fn later_entries_replace_earlier_ones() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn a_base_below_the_root() {
     let place = Place::new();
     fs_err::create_dir_all(place.root().join("etc/real")).unwrap();
@@ -312,6 +322,7 @@ fn sparse_files_have_holes() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn deep_trees_are_removed() {
     let place = Place::new();
     let root = fs_err::File::open(place.root()).unwrap();

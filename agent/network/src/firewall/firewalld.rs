@@ -251,6 +251,7 @@ mod tests {
 
     /// Uses a real message bus, which also answers some calls itself.
     #[test]
+    #[ignore = "needs dbus-daemon; tests/run runs it"]
     fn a_message_bus_answers() {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("bus");

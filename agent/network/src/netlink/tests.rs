@@ -40,6 +40,7 @@ fn bridge(rtnl: &mut Rtnl) -> u32 {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn links_are_read_as_they_were_set() {
     in_namespace(|rtnl| {
         let index = bridge(rtnl);
@@ -64,6 +65,7 @@ fn links_are_read_as_they_were_set() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn addresses_and_routes_are_read_as_they_were_set() {
     in_namespace(|rtnl| {
         let index = bridge(rtnl);
@@ -85,6 +87,7 @@ fn addresses_and_routes_are_read_as_they_were_set() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn tables_above_255_keep_their_number() {
     const TABLE: u32 = 0x1_0007;
     in_namespace(|rtnl| {
@@ -106,6 +109,7 @@ fn tables_above_255_keep_their_number() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn a_tunnel_listens_on_its_port_and_keeps_its_entries() {
     in_namespace(|rtnl| {
         let overlay = Overlay { vni: 4097, port: 4789, local: ip("10.0.0.1"), mesh: false };
@@ -129,6 +133,7 @@ fn a_tunnel_listens_on_its_port_and_keeps_its_entries() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn truncated_replies_are_skipped() {
     type Parses = fn(&[u8]) -> bool;
     in_namespace(|rtnl| {

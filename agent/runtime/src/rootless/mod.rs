@@ -223,6 +223,7 @@ mod tests {
 
     /// In a child process, because a filter cannot be removed.
     #[test]
+    #[ignore = "needs root; tests/run runs it"]
     fn changes_of_owners_succeed_without_effect() {
         // SAFETY: the child only makes system calls and exits; it uses no lock of another thread except the allocator's,
         // which the C library makes usable after a fork.

@@ -40,6 +40,7 @@ fn what_is_used_stays() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn a_file_system_is_there_as_long_as_somebody_uses_it() {
     let dir = tempfile::tempdir().unwrap();
     let volumes = Volumes::open(dir.path()).unwrap();

@@ -45,6 +45,7 @@ fn same(one: &Path, other: &Path) {
 }
 
 #[test]
+#[ignore = "needs squashfs-tools; tests/run runs it"]
 fn what_we_write_is_read_by_others_and_by_us() {
     let place = tempfile::tempdir().unwrap();
     let (from, image) = (place.path().join("from"), place.path().join("image"));
@@ -74,6 +75,7 @@ fn what_we_write_is_read_by_others_and_by_us() {
 }
 
 #[test]
+#[ignore = "needs squashfs-tools; tests/run runs it"]
 fn images_of_others_are_read_in_every_common_compression() {
     let place = tempfile::tempdir().unwrap();
     let from = place.path().join("from");

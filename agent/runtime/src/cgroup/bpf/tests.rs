@@ -59,6 +59,7 @@ fn the_last_rule_decides() {
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn the_kernel_accepts_the_programs() {
     let lists = [
         vec![],
