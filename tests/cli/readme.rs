@@ -235,7 +235,7 @@ fn the_lab_of_use_it_works() {
 fn try_it_works() {
     let readme = page("README.md");
     let section = section(&readme, "Try it");
-    const UP: &str = "cargo run --release -- up -f examples/hello/compose.yaml";
+    const UP: &str = "cargo run -- up -f examples/hello/compose.yaml";
     const CURL: &str = "curl http://127.0.0.1:8080/";
     for said in [UP, CURL, "-d", "hoist down", "hoist down -v"] {
         assert!(section.contains(said), "README.md, \"Try it\", no longer says {said:?}");
@@ -243,7 +243,7 @@ fn try_it_works() {
     let host = Host::new();
     fs::create_dir(host.path().join("project")).unwrap();
     let person = Person { host: &host };
-    let up = UP.replace("cargo run --release --", "hoist").replace("examples", &root("examples"));
+    let up = UP.replace("cargo run --", "hoist").replace("examples", &root("examples"));
     person.interrupts(&up, |_| person.types(CURL).code == 0);
     assert_ne!(person.types(CURL).code, 0, "Ctrl-C stops it");
     let file = format!("-f {}", root("examples/hello/compose.yaml"));

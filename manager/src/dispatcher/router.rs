@@ -303,3 +303,28 @@ impl Router {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn confirmation_waits_for_every_node_including_one_that_connects_later() {
+        let (router, early, late) = (Router::default(), NodeId::random(), NodeId::random());
+        let ticket = |mail: &Mail| mail.next().now_or_never().unwrap().ticket.unwrap();
+        let mail = router.open(&early);
+        let nodes = BTreeSet::from([early.clone(), late.clone()]);
+        let mut confirmed = Box::pin(router.request_confirmation(&nodes, Stale::default()));
+        assert!(confirmed.as_mut().now_or_never().is_none());
+
+        router.confirm(&early, ticket(&mail));
+        assert!(confirmed.as_mut().now_or_never().is_none());
+        let ticket = ticket(&router.open(&late));
+        router.confirm(&late, ticket - 1);
+        assert!(confirmed.as_mut().now_or_never().is_none(), "an earlier ticket does not count");
+        router.confirm(&late, ticket);
+        assert!(confirmed.now_or_never().is_some());
+    }
+}
