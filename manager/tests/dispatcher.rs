@@ -251,6 +251,7 @@ async fn every_start_stop_and_removal_is_reported_in_dependency_order() {
         assert_eq!(last, ProjectEvent::Done, "{lines:?}");
         let wanted: Vec<_> = order.iter().map(|n| format!("demo-s{n}-1 {label}")).collect();
         assert_order(&lines, &wanted.iter().map(String::as_str).collect::<Vec<_>>());
+        assert_eq!(lines.iter().filter(|line| wanted.contains(line)).count(), SERVICES, "each once: {lines:#?}");
     };
     let (forwards, backwards): (Vec<_>, Vec<_>) = ((0..SERVICES).collect(), (0..SERVICES).rev().collect());
     check(control.up("demo", request(&file)), "Started", &forwards).await;

@@ -13,7 +13,7 @@ use std::{
 
 use hoist_proto::{
     clock::Timestamp,
-    id::{ServiceId, TaskId},
+    id::{NodeId, ServiceId, TaskId},
     spec::{Health, Node, ProjectEvent, PublishedPort, ServiceReady, Task, TaskState},
 };
 use hoist_store::{Index, Store, Tables, Wake, Watch};
@@ -51,6 +51,8 @@ pub(crate) struct Watcher {
     /// When the request began, before it changed anything.
     pub(crate) began: Timestamp,
     order: StartOrder,
+    /// When the latest task of each container was created, also if that task is gone.
+    latest: HashMap<(Option<NodeId>, String), Timestamp>,
     told: BTreeMap<TaskId, (Told, Arc<Task>)>,
     /// Networks and volumes that agents removed or failed to remove, as `Network NAME`.
     pub(crate) removed: BTreeSet<String>,
@@ -77,6 +79,7 @@ impl Watcher {
             services: BTreeSet::new(),
             began: store.clock().now(),
             order: StartOrder::default(),
+            latest: HashMap::new(),
             told: BTreeMap::new(),
             removed: BTreeSet::new(),
             resources: BTreeSet::new(),
@@ -188,15 +191,14 @@ impl Watcher {
     async fn report_changes(&mut self, tasks: Vec<Arc<Task>>) {
         let mut changed = Vec::new();
         let there: BTreeSet<&TaskId> = tasks.iter().map(|task| &task.id).collect();
-        // If several tasks used the same container one after the other, only the last one counts.
-        let mut last: HashMap<_, Timestamp> = HashMap::new();
-        for task in &tasks {
-            let created = last.entry((&task.node, &task.name)).or_insert(task.meta.created);
+        for task in tasks.iter().chain(self.told.values().map(|(_, task)| task)) {
+            let created = self.latest.entry(container_of(task)).or_insert(task.meta.created);
             *created = task.meta.created.max(*created);
         }
+        // If several tasks used the same container one after the other, only the last one counts.
         let is_succeeded = |task: &Task| {
             task.status.state.is_final()
-                && last.get(&(&task.node, &task.name)).is_some_and(|created| *created > task.meta.created)
+                && self.latest.get(&container_of(task)).is_some_and(|created| *created > task.meta.created)
         };
         let mut vanished = Vec::new();
         self.told.retain(|id, (_, task)| {
@@ -208,8 +210,9 @@ impl Watcher {
         });
         for task in vanished {
             let mut task = Task::clone(&task);
-            if !is_succeeded(&task) && task.desired == TaskState::Remove && task.status.state != TaskState::Remove {
-                task.status.state = TaskState::Remove;
+            // The whole removal may have happened since the last check.
+            if !is_succeeded(&task) && task.status.state != TaskState::Remove {
+                (task.desired, task.status.state) = (TaskState::Remove, TaskState::Remove);
                 changed.push(Arc::new(task));
             }
         }
@@ -231,6 +234,10 @@ impl Watcher {
         // The request continues even if its client has disconnected.
         let _ = self.events.send(event).await;
     }
+}
+
+fn container_of(task: &Task) -> (Option<NodeId>, String) {
+    (task.node.clone(), task.name.clone())
 }
 
 fn state_of(task: &Task) -> Told {
