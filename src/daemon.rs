@@ -56,7 +56,9 @@ pub fn run(flags: DaemonFlags) -> Result<(), DaemonError> {
 /// # Errors
 /// Fails for invalid settings, as [`run`] does.
 pub fn validate(flags: &DaemonFlags) -> Result<Vec<String>, DaemonError> {
-    file::settings(flags).map(|settings| settings.without_effect)
+    let settings = file::settings(flags)?;
+    roots::refuse_foreign(&settings.data_root)?;
+    Ok(settings.without_effect)
 }
 
 fn start(flags: DaemonFlags, ready: &mut Ready) -> Result<(), DaemonError> {

@@ -57,6 +57,7 @@ impl Agent {
         let ends = cancel.clone().drop_guard();
         let worker = Worker::load(machine.clone(), &config, records, progress, cancel.clone()).await;
         machine.agent_started().await;
+        machine.restore_secrets().await;
         let keeper = worker.clone();
         loops.spawn(async move { keeper.keep().await });
         loops.spawn(session::run(config.dispatchers, config.node, worker, cancel.clone()));

@@ -30,6 +30,11 @@ pub trait Dispatchers: Send + Sync + 'static {
     /// Passes on the dispatcher's information about the cluster.
     fn heard(&self, news: SessionMessage);
 
+    /// Returns the address at which other nodes reach this one; empty if it has none.
+    fn address(&self) -> String {
+        String::new()
+    }
+
     /// Returns what the node reports about its certificate.
     fn tls(&self) -> Option<NodeTls>;
 

@@ -9,6 +9,9 @@ use hoist_proto::id::NodeId;
 use hoist_toolbox::Replace;
 use hoist_toolbox::json;
 
+const FORMER_IDS: &str = "former-ids";
+const MAX_FORMER_IDS: usize = 16;
+
 /// An error while reading or creating the node's id.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
@@ -33,9 +36,21 @@ pub fn node_id(data_root: &Path) -> Result<NodeId, IdentityError> {
     }
 }
 
-/// Replaces the node's id with the one by which a cluster knows it.
+/// Replaces the node's id with the one by which a cluster knows it, and remembers the former one.
 pub fn set_node_id(data_root: &Path, id: &NodeId) -> Result<(), IdentityError> {
-    Ok(write(&data_root.join("agent").join("node-id"), id.as_str().as_bytes())?)
+    let dir = data_root.join("agent");
+    let before = fs_err::read_to_string(dir.join("node-id")).unwrap_or_default();
+    if !before.trim().is_empty() && before.trim() != id.as_str() {
+        let ids: Vec<String> =
+            std::iter::once(before.trim().to_owned()).chain(former_ids(&dir)).take(MAX_FORMER_IDS).collect();
+        write(&dir.join(FORMER_IDS), ids.join("\n").as_bytes())?;
+    }
+    Ok(write(&dir.join("node-id"), id.as_str().as_bytes())?)
+}
+
+/// Returns the node's former ids, the latest first. A cluster recognises by them a machine that has joined again.
+pub(crate) fn former_ids(agent_dir: &Path) -> Vec<String> {
+    fs_err::read_to_string(agent_dir.join(FORMER_IDS)).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
 /// Forgets which cluster the saved tasks belong to, after the node has left it. The assignments of its next manager

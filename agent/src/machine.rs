@@ -4,7 +4,7 @@ use std::io;
 
 use hoist_proto::{
     spec::{ClusterNetwork, ClusterVolume, NodeDescription},
-    wire::dispatcher_client::DispatcherClient,
+    wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 
 use crate::{Connection, NetworkChanges, task::Containers};
@@ -35,6 +35,35 @@ pub trait Machine: Containers {
 
     /// Saves the assignments, for the next agent on this machine.
     async fn save(&self, assignments: Vec<u8>) -> io::Result<()>;
+
+    /// Reads the secrets that were saved last, if there are any.
+    async fn load_secrets(&self) -> io::Result<Option<Vec<u8>>> {
+        Ok(None)
+    }
+
+    /// Saves the secrets of the node's tasks for the time after a reboot; `None` removes them.
+    async fn save_secrets(&self, secrets: Option<Vec<u8>>) -> io::Result<()> {
+        let _ = secrets;
+        Ok(())
+    }
+
+    /// Gives the containers of tasks the secrets that a reboot has erased, as far as these are known.
+    async fn restore_secrets(&self) {}
+
+    /// Returns the machine's volumes and routes; `None` if they cannot be listed.
+    async fn inventory(&self) -> Option<Inventory> {
+        None
+    }
+
+    /// Returns when [`Self::inventory`] may have changed.
+    async fn wait_for_inventory(&self) {
+        std::future::pending().await
+    }
+
+    /// Returns the ids that the node had before it left a cluster or joined one.
+    fn former_ids(&self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Called with each new session, so that containers that are not tasks can use it too.
     async fn session_began(&self, client: DispatcherClient<Connection>, session: &str) {

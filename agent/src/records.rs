@@ -32,6 +32,10 @@ pub(crate) struct Known {
     pub(crate) assigned: Assigned,
     pub(crate) secrets: BTreeMap<SecretId, Secret>,
     pub(crate) configs: BTreeMap<ConfigId, Config>,
+    /// Whether secrets may be saved, encrypted, on this node's disk; `None` until a manager has said so.
+    pub(crate) may_save_secrets: Option<bool>,
+    /// The ids of the secrets and configs on the disk; `None` if that is not known.
+    pub(crate) saved_secrets: Option<Vec<String>>,
 }
 
 /// The assignments as saved on disk, which include no secrets.

@@ -1,9 +1,11 @@
-//! Saves the node's assignments to a file, from which the next agent continues.
+//! Saves the node's assignments and their secrets to files, from which the next agent continues.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use hoist_proto::spec::Task;
+use hoist_proto::id::{ConfigId, SecretId};
+use hoist_proto::spec::{Config, Secret, Task};
 use hoist_toolbox::json;
+use serde::{Deserialize, Serialize};
 
 use crate::{records::Assigned, worker::Worker};
 
@@ -17,6 +19,14 @@ const SHARE: u32 = 20;
 const LONGEST_SETTLE: Duration = Duration::from_secs(2);
 /// How soon a failed write is retried.
 const RETRY: Duration = Duration::from_secs(5);
+
+/// The secrets of the node's tasks, and the configs that their templates may include.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SavedSecrets {
+    pub(crate) secrets: BTreeMap<SecretId, Secret>,
+    pub(crate) configs: BTreeMap<ConfigId, Config>,
+}
 
 impl Worker {
     /// Reads the saved assignments. An unreadable file counts as empty, because the dispatcher sends everything again.
@@ -41,6 +51,48 @@ impl Worker {
             Err(error) => {
                 tracing::warn!(%error, "ignoring saved assignments: the file is damaged");
                 Assigned::default()
+            }
+        }
+    }
+
+    /// Reads the saved secrets. Without them, tasks that need any start once a manager has sent them again.
+    pub(crate) async fn read_secrets(&self) -> SavedSecrets {
+        let loaded = self.inner.machine.load_secrets().await;
+        let parsed = loaded.and_then(|bytes| Ok(bytes.map(|bytes| json::from_slice(&bytes)).transpose()?));
+        // The error may quote a secret, so only its kind is logged.
+        parsed
+            .unwrap_or_else(|error| {
+                tracing::warn!(kind = %error.kind(), "cannot read the saved secrets");
+                None
+            })
+            .unwrap_or_default()
+    }
+
+    /// Saves or removes the secrets if they have changed; returns whether this succeeded.
+    async fn write_secrets(&self) -> bool {
+        let (ids, bytes) = {
+            let known = self.inner.records.known();
+            let Some(may_save) = known.may_save_secrets else { return true };
+            let is_needed = may_save && !known.secrets.is_empty();
+            // The content that belongs to an id never changes.
+            let ids =
+                known.secrets.keys().map(ToString::to_string).chain(known.configs.keys().map(ToString::to_string));
+            let ids: Vec<String> = ids.filter(|_| is_needed).collect();
+            if known.saved_secrets.as_ref() == Some(&ids) {
+                return true;
+            }
+            let saved =
+                is_needed.then(|| SavedSecrets { secrets: known.secrets.clone(), configs: known.configs.clone() });
+            (ids, saved.map(|saved| serde_json::to_vec(&saved).expect("records have string keys")))
+        };
+        match self.inner.machine.save_secrets(bytes).await {
+            Ok(()) => {
+                self.inner.records.known().saved_secrets = Some(ids);
+                true
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot save the secrets of the node's tasks");
+                false
             }
         }
     }
@@ -77,6 +129,7 @@ impl Worker {
 
     /// Writes the current assignments; returns whether this succeeded.
     async fn write_file(&self) -> bool {
+        let has_secrets = self.write_secrets().await;
         let bytes = {
             let mut known = self.inner.records.known();
             known.assigned.format = FORMAT;
@@ -95,5 +148,6 @@ impl Worker {
         };
         let written = self.inner.machine.save(bytes).await;
         written.inspect_err(|error| tracing::error!(%error, "cannot save the node's assignments")).is_ok()
+            && has_secrets
     }
 }

@@ -3,18 +3,19 @@
 use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
-    id::NodeId,
+    id::{NodeId, SessionId},
     protocol::Protocol,
     wire::{
-        AssignmentsRequest, ConfirmAssignmentsRequest, HeartbeatRequest, ProgressReport, SessionRequest,
-        assignments_message::Kind, dispatcher_client::DispatcherClient,
+        AssignmentsRequest, ConfirmAssignmentsRequest, EXPELLED, EXPELLED_DUPLICATE, HeartbeatRequest, Inventory,
+        ProgressReport, ReportInventoryRequest, SessionMessage, SessionRequest, assignments_message::Kind,
+        dispatcher_client::DispatcherClient,
     },
 };
 use tokio_stream::StreamExt;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::{Code, Status};
 
-use crate::{Connection, Dispatchers, progress::Progress, worker::Worker};
+use crate::{Connection, Dispatchers, Machine, progress::Progress, worker::Worker};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_millis(1500);
@@ -24,15 +25,23 @@ const OPENING: Duration = Duration::from_secs(10);
 const SHORTEST: Duration = Duration::from_secs(1);
 const MAX_MESSAGE: usize = 64 << 20;
 
+/// Who registers with the dispatcher.
+struct Caller {
+    node: NodeId,
+    /// Differs between two machines with copies of one data root.
+    instance: SessionId,
+}
+
 /// Runs sessions until cancelled.
 pub(crate) async fn run(dispatchers: Arc<dyn Dispatchers>, node: NodeId, worker: Worker, cancel: CancellationToken) {
     let mut pause = FIRST_PAUSE;
+    let caller = Caller { node, instance: SessionId::random() };
     loop {
         let client = DispatcherClient::new(dispatchers.next()).max_decoding_message_size(MAX_MESSAGE);
         let ended = tokio::select! {
             biased;
             () = cancel.cancelled() => break,
-            ended = one(client, &node, &worker, &*dispatchers, &mut pause) => ended,
+            ended = one(client, &caller, &worker, &*dispatchers, &mut pause) => ended,
         };
         worker.inner.machine.session_ended();
         worker.inner.withdrawals.session_ended();
@@ -42,7 +51,15 @@ pub(crate) async fn run(dispatchers: Arc<dyn Dispatchers>, node: NodeId, worker:
         } else {
             tracing::warn!(code = ?ended.code(), "the session with the dispatcher ended: {}", ended.message());
         }
-        if dispatchers.ended(&ended) {
+        let has_next = dispatchers.ended(&ended);
+        if let Some(reason) = ended.metadata().get(EXPELLED) {
+            worker.stop_all().await;
+            if reason == EXPELLED_DUPLICATE {
+                // At the next change of leaders, this machine could take the other one's place.
+                cancel.cancelled().await;
+                break;
+            }
+        } else if has_next {
             // Another dispatcher is known, so there is no need to wait.
             pause = FIRST_PAUSE;
             continue;
@@ -60,7 +77,7 @@ pub(crate) async fn run(dispatchers: Arc<dyn Dispatchers>, node: NodeId, worker:
 /// Runs one session; returns why it ended.
 async fn one(
     mut client: DispatcherClient<Connection>,
-    node: &NodeId,
+    caller: &Caller,
     worker: &Worker,
     dispatchers: &dyn Dispatchers,
     pause: &mut Duration,
@@ -73,7 +90,17 @@ async fn one(
     description.protocol = worker.inner.protocol;
     description.oldest_protocol = Protocol::OLDEST;
     let description = serde_json::to_vec(&description).expect("a description has string keys");
-    let request = SessionRequest { node_id: node.to_string(), description, session_id: String::new() };
+    // On a standalone machine, no other node could have the data.
+    let inventory = if dispatchers.has_others() { machine.inventory().await } else { None };
+    let request = SessionRequest {
+        node_id: caller.node.to_string(),
+        description,
+        session_id: String::new(),
+        instance: caller.instance.to_string(),
+        address: dispatchers.address(),
+        inventory: inventory.clone(),
+        former_ids: machine.former_ids(),
+    };
     let opening = async {
         let mut messages = client.session(request).await?.into_inner();
         match messages.next().await {
@@ -88,8 +115,7 @@ async fn one(
     };
     let session = first.session_id.clone();
     worker.belongs_to(&first.cluster_id);
-    worker.inner.records.know_node(&first.node);
-    dispatchers.heard(first);
+    hear(worker, dispatchers, first);
     *pause = FIRST_PAUSE;
     tracing::debug!(session, "registered with the dispatcher");
     worker.inner.withdrawals.session_began(client.clone(), &session);
@@ -97,10 +123,7 @@ async fn one(
     let alive = async {
         loop {
             match messages.next().await {
-                Some(Ok(news)) => {
-                    worker.inner.records.know_node(&news.node);
-                    dispatchers.heard(news);
-                }
+                Some(Ok(news)) => hear(worker, dispatchers, news),
                 Some(Err(error)) => return error,
                 None => return Status::unavailable("the dispatcher closed the session"),
             }
@@ -112,10 +135,45 @@ async fn one(
         ended = heartbeats(client.clone(), &session, worker, dispatchers.has_others()) => ended,
         ended = assignments(client.clone(), &session, worker) => ended,
         ended = worker.reports().send(client.clone(), &session) => ended,
+        ended = report_inventory(client.clone(), &session, &**machine, inventory) => ended,
         ended = progress(client, &session, worker.progress()) => ended,
         () = is_another => Status::aborted("the node registers again, with another certificate"),
         () = machine.wait_for_other_devices() => Status::aborted("the node registers again, with other devices"),
     }
+}
+
+fn hear(worker: &Worker, dispatchers: &dyn Dispatchers, news: SessionMessage) {
+    worker.inner.records.know_node(&news.node);
+    // A standalone machine gets its secrets from its own manager.
+    let may_save = Some(dispatchers.has_others() && !news.autolock);
+    if std::mem::replace(&mut worker.inner.records.known().may_save_secrets, may_save) != may_save {
+        worker.note_change();
+    }
+    dispatchers.heard(news);
+}
+
+/// Reports the machine's volumes and routes whenever they differ from `reported`.
+async fn report_inventory(
+    mut client: DispatcherClient<Connection>,
+    session: &str,
+    machine: &dyn Machine,
+    mut reported: Option<Inventory>,
+) -> Status {
+    while reported.is_some() {
+        machine.wait_for_inventory().await;
+        let inventory = machine.inventory().await;
+        if inventory.is_none() || inventory == reported {
+            continue;
+        }
+        let request = ReportInventoryRequest { session_id: session.to_owned(), inventory: inventory.clone() };
+        match client.report_inventory(request).await {
+            Ok(_) => reported = inventory,
+            // An older manager does not know this call.
+            Err(error) if error.code() == Code::Unimplemented => break,
+            Err(error) => return error,
+        }
+    }
+    std::future::pending().await
 }
 
 async fn heartbeats(

@@ -26,5 +26,7 @@ pub(crate) fn task() -> Task {
         devices: Vec::new(),
         signal: None,
         checkpoint_on_stop: false,
+        replaces: None,
+        rejected_on: Vec::new(),
     }
 }

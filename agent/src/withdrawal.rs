@@ -27,6 +27,10 @@ impl Withdrawals {
         self.0.send_replace(None);
     }
 
+    pub(crate) fn has_session(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
     /// Returns when no node sends new connections to the task. If the session ends first, asks again in the next one.
     pub(crate) async fn wait(&self, task: &TaskId) {
         let mut sessions = self.0.subscribe();

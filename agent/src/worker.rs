@@ -7,13 +7,14 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use hoist_proto::{
     clock::SharedClock,
-    id::{NetworkId, ServiceId, TaskId, VolumeId},
+    id::{ConfigId, NetworkId, SecretId, ServiceId, TaskId, VolumeId},
     protocol::Protocol,
-    spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task},
+    spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task, TaskState},
     wire::{
         AssignmentChange,
         assignment_change::{Action, Item},
@@ -21,6 +22,7 @@ use hoist_proto::{
 };
 use hoist_toolbox::json;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
@@ -31,6 +33,9 @@ use crate::{
     task,
     withdrawal::Withdrawals,
 };
+
+/// How long tasks that a reboot has interrupted wait for a manager, which may have moved them to other nodes.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The node's worker. Clones share its state.
 #[derive(Clone)]
@@ -51,6 +56,9 @@ pub(crate) struct Inner {
     tasks: Mutex<Tasks>,
     /// Signals that the saved assignments are older than the records.
     pub(crate) changed: Notify,
+    /// Whether a manager has said which tasks belong here, since this agent started.
+    confirmed: watch::Sender<bool>,
+    started: Instant,
     loops: TaskTracker,
 }
 
@@ -97,15 +105,19 @@ impl Worker {
             cancel,
             tasks: Mutex::default(),
             changed: Notify::new(),
+            confirmed: watch::Sender::new(false),
+            started: Instant::now(),
             loops: TaskTracker::new(),
         };
         let worker = Self { inner: Arc::new(inner) };
         let assigned = worker.read_file().await;
+        let saved = worker.read_secrets().await;
         {
             let mut tasks = worker.tasks();
             // Held until all is known: the tasks' loops need the records of their networks and volumes.
             let mut known = worker.inner.records.known();
             known.assigned = assigned;
+            (known.secrets, known.configs) = (saved.secrets, saved.configs);
             for (id, task) in &known.assigned.tasks {
                 let running = worker.spawn(task.clone());
                 tasks.running.insert(id.clone(), running);
@@ -125,6 +137,40 @@ impl Worker {
 
     fn tasks(&self) -> MutexGuard<'_, Tasks> {
         self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether the saved assignments may be acted on: a manager has updated them, or none has answered in time.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        *self.inner.confirmed.borrow() || self.inner.started.elapsed() >= CONFIRMATION_TIMEOUT
+    }
+
+    pub(crate) async fn wait_until_confirmed(&self) {
+        let mut confirmed = self.inner.confirmed.subscribe();
+        let deadline = self.inner.started + CONFIRMATION_TIMEOUT;
+        let _ = tokio::time::timeout_at(deadline, confirmed.wait_for(|confirmed| *confirmed)).await;
+    }
+
+    /// Stops all tasks, because the cluster has refused this node and runs them elsewhere. Their containers are kept.
+    pub(crate) async fn stop_all(&self) {
+        let order = self.inner.records.in_order().await;
+        let mut topology = NetworkChanges::default();
+        {
+            let tasks = self.tasks();
+            let mut known = self.inner.records.known();
+            known.assigned.overlays.forget_unseen(&mut topology);
+            known.secrets.clear();
+            known.may_save_secrets = Some(false);
+            for task in known.assigned.tasks.values_mut().filter(|task| task.desired <= TaskState::Running) {
+                task.desired = TaskState::Shutdown;
+                if let Some(running) = tasks.running.get(&task.id) {
+                    running.task.send_modify(|task| task.desired = TaskState::Shutdown);
+                }
+            }
+        }
+        self.inner.machine.change_networks(topology).await;
+        drop(order);
+        self.inner.confirmed.send_replace(true);
+        self.note_change();
     }
 
     /// Signals that the saved statuses are outdated.
@@ -200,6 +246,10 @@ impl Worker {
         let machine = &self.inner.machine;
         machine.change_networks(topology).await;
         drop(order);
+        if complete {
+            machine.restore_secrets().await;
+            self.inner.confirmed.send_replace(true);
+        }
         // Runs alongside the removals below, because an old network of the same name may have to be removed first.
         let joining = machine.clone();
         self.inner.loops.spawn(async move { joining.join_mesh().await });
@@ -255,6 +305,7 @@ impl Worker {
                 if remove {
                     known.secrets.remove(&secret.id);
                 } else {
+                    seen.secrets.insert(secret.id.clone());
                     known.secrets.insert(secret.id.clone(), secret);
                 }
             }
@@ -263,6 +314,7 @@ impl Worker {
                 if remove {
                     known.configs.remove(&config.id);
                 } else {
+                    seen.configs.insert(config.id.clone());
                     known.configs.insert(config.id.clone(), config);
                 }
             }
@@ -312,6 +364,8 @@ impl Worker {
         for id in unseen.cloned().collect::<Vec<TaskId>>() {
             self.forget(tasks, known, &id);
         }
+        known.secrets.retain(|id, _| seen.secrets.contains(id));
+        known.configs.retain(|id, _| seen.configs.contains(id));
         let assigned = &mut known.assigned;
         let unseen: Vec<_> = assigned.networks.keys().filter(|id| !seen.networks.contains(*id)).cloned().collect();
         gone.networks.extend(unseen.iter().filter_map(|id| assigned.networks.remove(id)));
@@ -355,6 +409,8 @@ struct Seen {
     tasks: HashSet<TaskId>,
     networks: HashSet<NetworkId>,
     volumes: HashSet<VolumeId>,
+    secrets: HashSet<SecretId>,
+    configs: HashSet<ConfigId>,
 }
 
 /// Networks and volumes that are no longer assigned.

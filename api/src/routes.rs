@@ -165,6 +165,9 @@ const ROUTES: &[Route] = &[
     // Hoist's own API: projects and what belongs to services.
     leader("/hoist/v1/events", || get(hoist::projects::events)),
     here("/hoist/v1/network/warnings", || get(hoist::network::warnings)),
+    here("/hoist/v1/paths", || post(hoist::nodes::paths)),
+    leader("/hoist/v1/volumes", || get(hoist::nodes::volumes)),
+    leader("/hoist/v1/nodes/{id}/tasks", || get(hoist::nodes::active_tasks)),
     leader("/hoist/v1/tasks/{id}", || get(hoist::projects::task)),
     leader("/hoist/v1/tasks/{id}/explain", || get(hoist::projects::explain)),
     leader("/hoist/v1/services/{id}/rebalance", || post(services::change::rebalance)),

@@ -169,6 +169,7 @@ fn the_model_survives_json_and_the_canonical_yaml_loads_as_itself() {
     let json = serde_json::to_string(&project).unwrap();
     let mut back: Project = serde_json::from_str(&json).unwrap();
     back.environment = project.environment.clone();
+    back.variables = project.variables.clone();
     assert_eq!(back, project);
     let again = load(&project.to_yaml()).unwrap();
     assert_eq!(again.to_yaml(), project.to_yaml());

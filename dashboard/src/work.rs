@@ -7,7 +7,7 @@ use std::{
 };
 
 use hoist_api::error::ApiError;
-use hoist_proto::spec::ProjectEvent;
+use hoist_proto::spec::{ProjectEvent, ProjectInputs};
 
 use crate::{app::App, session::Session, text::plain};
 
@@ -42,6 +42,10 @@ pub struct Work {
 pub struct Origin {
     pub directory: String,
     pub files: Vec<String>,
+    /// What the files were read with for each service, without duplicates; `None` for an older client's.
+    pub inputs: Vec<Option<ProjectInputs>>,
+    /// The services whose number of replicas differs from the file's.
+    pub scale: BTreeMap<String, u32>,
 }
 
 impl Works {

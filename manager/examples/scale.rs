@@ -372,7 +372,7 @@ async fn agent(address: &str, place: &Place, number: usize) -> Result<(), tonic:
     let request = SessionRequest {
         node_id: place.node.to_string(),
         description: serde_json::to_vec(&description(number)).unwrap(),
-        session_id: String::new(),
+        ..SessionRequest::default()
     };
     let mut session = client.session(request).await?.into_inner();
     let id = session.next().await.unwrap()?.session_id;

@@ -1,6 +1,6 @@
 //! Why a manager fails.
 
-use hoist_raft::StartError;
+use hoist_raft::{Failure, LogError, StartError};
 use hoist_store::StoreError;
 
 /// Why the control plane did not start, or ended.
@@ -8,13 +8,20 @@ use hoist_store::StoreError;
 pub enum ManagerError {
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The log contains something that this program cannot apply.
+    /// The log cannot be used any longer.
     #[error("cannot apply the cluster's log: {0}")]
-    Log(String),
+    Log(Failure),
     #[error("cannot write the cluster's first records")]
     Bootstrap(#[source] StoreError),
     #[error("the {0} ended")]
     Loop(&'static str, #[source] StoreError),
     #[error("the {0} panicked")]
     Panicked(&'static str),
+}
+
+impl ManagerError {
+    /// Returns whether this manager's own copy of the log is at fault, so that another manager's copy would help.
+    pub fn is_log_unusable(&self) -> bool {
+        matches!(self, Self::Log(Failure::Outdated) | Self::Start(StartError::Log(LogError::Damaged { .. })))
+    }
 }

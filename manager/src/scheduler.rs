@@ -5,15 +5,17 @@ use std::{collections::BTreeSet, sync::Arc};
 use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, TaskId},
-    spec::{Node, Service, Task, TaskState},
+    label,
+    spec::{ClusterVolume, Node, Service, Task, TaskState},
 };
-use hoist_scheduler::{Snapshot, Unsuitable};
+use hoist_scheduler::{Placed, Snapshot, Unsuitable};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, Wake};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     placement::{Home, Homes, volumes},
     sweep::Sweep,
+    tasks::{Predecessor, is_lost, predecessor, unreachable_hint},
 };
 
 /// The most tasks in one transaction: more might not fit into one entry of the log.
@@ -27,7 +29,7 @@ struct Memory {
     fresh: BTreeSet<Waiting>,
     /// Tasks that no node would take; they are tried again when room is freed or a node changes.
     waiting: BTreeSet<Waiting>,
-    /// Tasks that have to be with another task, which has not been created yet.
+    /// Tasks that wait for another task to be created, or to stop.
     followers: BTreeSet<Waiting>,
 }
 
@@ -65,6 +67,10 @@ impl Memory {
             } else if let Some((_, after)) = event.of::<Node>() {
                 let Some(node) = after else { return false };
                 self.snapshot.note_node(node);
+                self.fresh.append(&mut self.followers);
+                roomier = true;
+            } else if event.of::<ClusterVolume>().is_some() {
+                // The data may be on other nodes now.
                 roomier = true;
             } else if let Some((Some(before), Some(after))) = event.of::<Service>() {
                 // Its tasks may now be allowed to start without their volumes.
@@ -162,11 +168,12 @@ fn place(tx: &mut Tx<'_>, memory: &mut Memory, homes: &mut Homes, task: &Task) -
     let now: Timestamp = tx.now();
     let snapshot = &mut memory.snapshot;
     let mut on = |node: NodeId| snapshot.place(&Task { node: Some(node), ..task.clone() });
-    let placed = match homes.find(tx, task) {
-        Home::Anywhere => snapshot.place(task).map_err(|why| why.to_string()),
+    let placed = match wait_for_predecessor(tx, task).unwrap_or_else(|| homes.find(tx, task)) {
+        Home::Anywhere => place_anywhere(snapshot, task),
         Home::Rather(nodes) => {
-            let there = nodes.into_iter().find_map(|node| on(node).ok());
-            there.map_or_else(|| snapshot.place(task).map_err(|why| why.to_string()), Ok)
+            let there =
+                nodes.into_iter().filter(|node| task.rejected_on.last() != Some(node)).find_map(|node| on(node).ok());
+            there.map_or_else(|| place_anywhere(snapshot, task), Ok)
         }
         Home::Data { nodes, volume } => {
             let mut refused = None;
@@ -190,9 +197,11 @@ fn place(tx: &mut Tx<'_>, memory: &mut Memory, homes: &mut Homes, task: &Task) -
         Home::Waits(why) => {
             memory.followers.insert(by_age(task));
             // This is not a failure, and will soon pass.
-            return match *task.status.message == *why {
+            return match *task.status.message == *why && task.status.error.is_none() {
                 true => Ok(()),
-                false => tx.modify::<Task>(&task.id, |task| task.status.message = why.into()),
+                false => {
+                    tx.modify::<Task>(&task.id, |task| (task.status.message, task.status.error) = (why.into(), None))
+                }
             };
         }
     };
@@ -218,6 +227,37 @@ fn place(tx: &mut Tx<'_>, memory: &mut Memory, homes: &mut Homes, task: &Task) -
             tx.modify::<Task>(&task.id, |task| task.status.error = Some(why))
         }
     }
+}
+
+/// Returns why a task has to wait because of the one that it replaces, if it has to.
+fn wait_for_predecessor(tables: &Tables, task: &Task) -> Option<Home> {
+    if task.node.is_none() && task.spec.container.labels.contains_key(label::JOB) {
+        return Some(Home::Waits("waits for the queue, which starts the whole job again".into()));
+    }
+    match predecessor(tables, task) {
+        Predecessor::NoObstacle => None,
+        Predecessor::Returned => Some(Home::Waits("is not needed: its predecessor's node is back".into())),
+        Predecessor::Exclusive(other) => Some(match other.node.as_ref().filter(|_| is_lost(tables, other)) {
+            Some(node) => Home::Nowhere(format!(
+                "must not run twice, and may still be running on {}",
+                unreachable_hint(tables, node)
+            )),
+            None => Home::Waits("waits until its predecessor has stopped".into()),
+        }),
+    }
+}
+
+/// Places a task on any node, but if possible not on those that have just rejected its predecessors, least of all the last.
+fn place_anywhere(snapshot: &mut Snapshot, task: &Task) -> Result<Placed, String> {
+    for first in 0..task.rejected_on.len() {
+        let mut elsewhere = task.clone();
+        let avoided = task.rejected_on[first..].iter().map(|node| format!("node.id!={node}"));
+        Arc::make_mut(&mut elsewhere.spec).placement.constraints.extend(avoided);
+        if let Ok(placed) = snapshot.place(&elsewhere) {
+            return Ok(placed);
+        }
+    }
+    snapshot.place(task).map_err(|why| why.to_string())
 }
 
 fn is_pending(task: &Task) -> bool {

@@ -110,7 +110,9 @@ impl World {
 
     /// Has the agent report one step of each task, as `step` says; returns whether there was any.
     pub(crate) async fn agent(&self, mut step: impl FnMut(&Task) -> Option<TaskStatus>) -> bool {
-        let tasks: Vec<_> = self.store.view(|tables| tables.tasks().iter().cloned().collect());
+        let tasks: Vec<_> = self.store.view(|tables| {
+            tables.tasks().iter().filter(|task| !crate::tasks::is_unreachable(tables, task)).cloned().collect()
+        });
         let updates: Vec<_> = tasks
             .iter()
             .filter(|task| task.node.is_some())

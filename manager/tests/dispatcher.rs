@@ -75,7 +75,7 @@ impl World {
         let request = SessionRequest {
             node_id: self.node.to_string(),
             description: serde_json::to_vec(&description()).unwrap(),
-            session_id: String::new(),
+            ..SessionRequest::default()
         };
         let mut session = client.session(request).await.unwrap().into_inner();
         let id = session.next().await.unwrap().unwrap().session_id;
@@ -320,7 +320,7 @@ async fn a_node_that_tells_the_key_of_another_is_refused() {
     let mut register = async |key: &str| {
         let description = NodeDescription { tunnel_key: Some(key.into()), ..description() };
         let description = serde_json::to_vec(&description).unwrap();
-        client.session(SessionRequest { node_id: own.to_string(), description, session_id: String::new() }).await
+        client.session(SessionRequest { node_id: own.to_string(), description, ..SessionRequest::default() }).await
     };
     let refused = register("its own").await.err().unwrap();
     assert_eq!(refused.code(), tonic::Code::PermissionDenied);

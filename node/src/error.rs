@@ -32,6 +32,10 @@ pub enum MemberError {
     Stopping,
     #[error("cannot run the control plane")]
     Manager(#[from] ManagerError),
+    #[error(
+        "the cluster's state is lost, as no other manager has a copy: move the data root's directory \"cluster\" away, start the daemon, and run \"hoist swarm snapshot restore\" or \"hoist up\"; volumes and images are not affected"
+    )]
+    OnlyLog(#[source] ManagerError),
     #[error("cannot set up this node's part of the cluster")]
     Link(#[from] LinkError),
     #[error(transparent)]

@@ -19,6 +19,9 @@ pub struct NodeFile {
     pub format: u32,
     pub listen: String,
     pub advertise: String,
+    /// Whether the machine itself has had the advertised address, which may also be that of a router in front of it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub had_address: bool,
     pub data_address: String,
     /// The node's ID in raft, if it has been a manager.
     pub raft_id: Option<u64>,

@@ -11,6 +11,7 @@ mod error;
 mod file;
 mod images;
 mod lock;
+mod moved;
 mod node_api;
 mod remotes;
 mod renew;
@@ -104,8 +105,8 @@ enum Wish {
         done: oneshot::Sender<Result<(), MemberError>>,
     },
     Unlock(UnlockKey, oneshot::Sender<Result<(), MemberError>>),
-    /// The certificate has a new role.
-    Role,
+    /// The certificate has a new role, or the machine a new address.
+    Restart,
 }
 
 /// The cluster's part of `info`.
@@ -185,14 +186,17 @@ impl Member {
         match now.place {
             None if now.error.is_empty() => Told { state: "inactive", ..Told::default() },
             None => Told { state: "error", error: now.error, ..Told::default() },
-            Some(place) => Told {
-                node: now.node.map(|node| node.to_string()).unwrap_or_default(),
-                address: address::host(&place.address).to_owned(),
-                state: "active",
-                manager: place.role == Role::Manager,
-                error: now.error,
-                managers: place.remotes.managers(),
-            },
+            Some(place) => {
+                let expelled = place.remotes.expelled();
+                Told {
+                    node: now.node.map(|node| node.to_string()).unwrap_or_default(),
+                    address: address::host(&place.address).to_owned(),
+                    state: if expelled.is_some() { "error" } else { "active" },
+                    manager: place.role == Role::Manager,
+                    error: expelled.unwrap_or(now.error),
+                    managers: place.remotes.managers(),
+                }
+            }
         }
     }
 

@@ -13,7 +13,7 @@ use hoist_manager::{LEADER_ADDRESS, LEADER_NODE};
 use hoist_proto::{
     id::NodeId,
     spec::{Node, NodeTls, Role},
-    wire::{ManagerAddress, SessionMessage},
+    wire::{EXPELLED, ManagerAddress, SessionMessage},
 };
 use hoist_toolbox::json;
 use tokio::sync::{Notify, watch};
@@ -27,6 +27,8 @@ pub struct Remotes {
     link: Link,
     dir: PathBuf,
     state: Mutex<State>,
+    /// The address at which others reach this node now.
+    address: String,
     /// Notified when the certificate has to be renewed.
     pub renew: Notify,
     /// This node's record, as the leader sent it.
@@ -42,16 +44,23 @@ struct State {
     current: String,
     /// How many managers have been tried since one last responded.
     tried: usize,
+    /// Why the managers refuse this node for good, if they do.
+    expelled: Option<String>,
 }
 
 impl Remotes {
-    pub fn new(link: Link, dir: PathBuf, file: NodeFile, member: Member) -> Self {
-        let state = Mutex::new(State { file, leader: None, next: 0, current: String::new(), tried: 0 });
-        Self { member, link, dir, state, renew: Notify::new(), record: watch::Sender::new(None) }
+    pub fn new(link: Link, dir: PathBuf, file: NodeFile, address: String, member: Member) -> Self {
+        let state = Mutex::new(State { file, leader: None, next: 0, current: String::new(), tried: 0, expelled: None });
+        Self { member, link, dir, state, address, renew: Notify::new(), record: watch::Sender::new(None) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns why the managers refuse this node for good, if they do.
+    pub fn expelled(&self) -> Option<String> {
+        self.state().expelled.clone()
     }
 
     /// Returns all known managers.
@@ -92,7 +101,7 @@ impl Dispatchers for Remotes {
         state.next = at + 1;
         // If no manager is known, this node itself may be one.
         let address = state.file.managers.get(at).map_or(&state.file.advertise, |manager| &manager.address).clone();
-        state.current = address;
+        state.current = if address == state.file.advertise { self.address.clone() } else { address };
         connection(self.link.channel(&state.current, To::Manager))
     }
 
@@ -100,6 +109,9 @@ impl Dispatchers for Remotes {
         let mut state = self.state();
         let text = |name: &str| why.metadata().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let hint = text(LEADER_NODE).and_then(|node| node.parse().ok()).zip(text(LEADER_ADDRESS));
+        if text(EXPELLED).is_some() {
+            state.expelled = Some(why.message().to_owned());
+        }
         if why.code() == Code::Aborted {
             // This node ended the session itself.
             return true;
@@ -125,7 +137,10 @@ impl Dispatchers for Remotes {
     }
 
     fn heard(&self, news: SessionMessage) {
-        self.state().tried = 0;
+        {
+            let mut state = self.state();
+            (state.tried, state.expelled) = (0, None);
+        }
         self.learn(news.managers);
         let credentials = self.link.credentials();
         if !news.roots.is_empty() && news.roots != credentials.roots_pem() {
@@ -146,6 +161,10 @@ impl Dispatchers for Remotes {
             self.renew.notify_one();
         }
         self.record.send_replace(Some(Arc::new(record)));
+    }
+
+    fn address(&self) -> String {
+        self.address.clone()
     }
 
     fn tls(&self) -> Option<NodeTls> {

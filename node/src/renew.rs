@@ -102,7 +102,7 @@ pub async fn run(
                 link.replace(credentials);
                 if role != before {
                     // The supervisor ends this loop and starts another one.
-                    let _ = wishes.send(Wish::Role).await;
+                    let _ = wishes.send(Wish::Restart).await;
                 }
             }
             Err(error) => tracing::warn!(%error, "cannot renew the node's certificate"),

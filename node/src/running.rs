@@ -12,7 +12,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{service::Routes, transport::Server};
 
 use super::{
-    Member, MemberError, Now, Place, Wish, file::NodeFile, images::Sockets, remotes::Remotes, renew, serve, tunnel,
+    Member, MemberError, Now, Place, Wish, file::NodeFile, images::Sockets, moved, remotes::Remotes, renew, serve,
+    tunnel,
 };
 
 /// A node's running manager, agent and port.
@@ -34,6 +35,20 @@ const LOG: [&str; 3] = ["log.redb", "key", "log.redb.new"];
 /// Removes the log, so that the node can start with that of another cluster, or without one.
 pub fn forget_log(member: &Member) -> Result<(), MemberError> {
     remove(&dir(member), &LOG)
+}
+
+/// Moves an unusable log aside if other managers have a copy, so that this one fetches theirs. Returns whether it did.
+pub fn set_log_aside(member: &Member, why: &ManagerError) -> Result<bool, MemberError> {
+    let dir = dir(member);
+    let Some(file) = NodeFile::load(&dir)?.filter(|_| why.is_log_unusable()) else { return Ok(false) };
+    if file.managers.iter().all(|manager| Some(manager.raft_id) == file.raft_id) {
+        return Ok(false);
+    }
+    for name in ["log.redb", "key"].into_iter().filter(|name| dir.join(name).exists()) {
+        fs_err::rename(dir.join(name), dir.join(format!("{name}.unusable")))?;
+    }
+    tracing::error!("{}; it was moved to log.redb.unusable", hoist_toolbox::chain(why));
+    Ok(true)
 }
 
 /// Removes all data about the cluster.
@@ -174,7 +189,18 @@ impl Running {
         let node = subject.node.clone();
         hoist_agent::set_node_id(&member.inner.parts.data_root, &node)?;
         let link = Link::new(credentials);
-        let listener = Listener::bind(&file.listen).await?;
+        if !file.had_address && moved::is_local(&file.advertise) {
+            file.had_address = true;
+            if let Err(error) = file.save(&dir) {
+                tracing::warn!(%error, "cannot save the node's file");
+            }
+        }
+        let advertise = moved::advertise(&file).unwrap_or_else(|| file.advertise.clone());
+        if advertise != file.advertise {
+            tracing::warn!("this machine no longer has the address {}: the node uses {advertise}", file.advertise);
+        }
+        let listen = moved::listen(&file, &advertise);
+        let listener = Listener::bind(&listen).await;
         let (cancel, tasks) = (CancellationToken::new(), TaskTracker::new());
         let mut manager = None;
         if subject.role == Role::Manager {
@@ -219,24 +245,32 @@ impl Running {
         }
         let routes = manager.as_ref().map_or_else(Routes::default, Manager::routes);
         let routes = routes.add_service(tunnel::Service::new(member.clone(), cancel.clone()).server());
-        tasks.spawn(serve::port(listener, link.clone(), routes, cancel.clone()));
+        match listener {
+            Ok(listener) => tasks.spawn(serve::port(listener, link.clone(), routes, cancel.clone())),
+            Err(error) => {
+                tracing::error!("other nodes cannot reach this one yet: {}", hoist_toolbox::chain(&error));
+                tasks.spawn(serve::port_when_free(listen, link.clone(), routes, cancel.clone()))
+            }
+        };
+        tasks.spawn(moved::watch(file.clone(), advertise.clone(), wishes.clone(), cancel.clone()));
         if let Some(control) = manager.as_ref().map(|manager| manager.control().clone()) {
             let (member, end) = (member.clone(), cancel.clone());
             tasks.spawn(async move { member.inner.lock.follow(control, end).await });
         }
-        let remotes = Arc::new(Remotes::new(link.clone(), dir.clone(), file.clone(), member.clone()));
+        let remotes =
+            Arc::new(Remotes::new(link.clone(), dir.clone(), file.clone(), advertise.clone(), member.clone()));
         let images = Arc::new(Sockets::new(&member.inner.parts.run_root, link.clone(), cancel.clone()));
         let agent = Self::agent(member, &node, remotes.clone(), images.clone()).await;
         let clock = member.inner.parts.clock.clone();
         tasks.spawn(renew::run(member.clone(), link.clone(), remotes.clone(), dir, clock, wishes, cancel.clone()));
         if let Some(raft_id) = file.raft_id {
-            tasks.spawn(renew::enlist(remotes.clone(), raft_id, file.advertise.clone(), cancel.clone()));
+            tasks.spawn(renew::enlist(remotes.clone(), raft_id, advertise.clone(), cancel.clone()));
         }
         let now = Now {
             node: Some(node),
             control: manager.as_ref().map(|manager| manager.control().clone()),
             leadership: manager.as_ref().map(|manager| manager.leadership().clone()),
-            place: Some(Place { link, role: subject.role, address: file.advertise.clone(), remotes, images }),
+            place: Some(Place { link, role: subject.role, address: advertise, remotes, images }),
             ..Now::default()
         };
         Ok((Self { manager, agent, tasks, cancel }, now))

@@ -11,7 +11,7 @@ use super::{
     Inner, Member, MemberError, Now, Parts, Wish, change,
     lock::Lock,
     restore,
-    running::{Beginning, Running},
+    running::{Beginning, Running, set_log_aside},
 };
 
 /// Owns everything that runs. [`Member`] is its handle.
@@ -74,7 +74,16 @@ impl Supervisor {
 
     /// Like [`begin`](Self::begin), but may start with something other than the existing log.
     pub(super) async fn begin_with(&mut self, beginning: Beginning) -> Result<(), MemberError> {
-        let (running, now) = Running::start(&self.member, self.sender.clone(), beginning).await?;
+        let with_own_log = matches!(beginning, Beginning::Log);
+        let (running, now) = match Running::start(&self.member, self.sender.clone(), beginning).await {
+            Err(MemberError::Manager(error)) if with_own_log && error.is_log_unusable() => {
+                if !set_log_aside(&self.member, &error)? {
+                    return Err(MemberError::OnlyLog(error));
+                }
+                Running::start(&self.member, self.sender.clone(), Beginning::Log).await?
+            }
+            started => started?,
+        };
         self.running = Some(running);
         self.member.set(now);
         Ok(())
@@ -100,8 +109,19 @@ impl Supervisor {
             };
             let wish = tokio::select! {
                 () = stop.cancelled() => break Ok(()),
-                error = failed => break Err(error.into()),
-                wish = self.wishes.recv() => wish,
+                error = failed => Err(error),
+                wish = self.wishes.recv() => Ok(wish),
+            };
+            let wish = match wish {
+                Ok(wish) => wish,
+                Err(error) => {
+                    self.end().await;
+                    match set_log_aside(&self.member, &error) {
+                        Ok(true) => Some(Wish::Restart),
+                        Ok(false) => break Err(error.into()),
+                        Err(error) => break Err(error),
+                    }
+                }
             };
             match wish {
                 None => break Ok(()),
@@ -125,7 +145,7 @@ impl Supervisor {
                     let outcome = change::leave(&mut self, force).await;
                     let _ = done.send(outcome);
                 }
-                Some(Wish::Role) => {
+                Some(Wish::Restart) => {
                     self.end().await;
                     self.begin_again().await;
                 }

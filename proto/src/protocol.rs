@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this program supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self(6);
+    pub const NEWEST: Self = Self(7);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ALONE: Self = Self(2);
@@ -35,6 +35,8 @@ impl Protocol {
     pub const BATCH_SCRIPTS: Self = Self(5);
     /// The first version in which unprivileged users can submit jobs. Nodes with an older version do not run them.
     pub const RUN_AS: Self = Self(6);
+    /// The first version in which the queue's rules can set the grace period for nodes that are down.
+    pub const NODE_GRACE: Self = Self(7);
 
     /// Returns the version with this number, without checking that this program supports it.
     pub const fn new(number: u32) -> Self {
@@ -93,7 +95,7 @@ mod tests {
         assert_eq!(Protocol::spoken(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::spoken(9).unwrap_err().to_string(),
-            "version 9 of the cluster's protocol is not supported by this program: expected 1 to 6"
+            "version 9 of the cluster's protocol is not supported by this program: expected 1 to 7"
         );
         assert!(Protocol::spoken(0).is_err());
     }

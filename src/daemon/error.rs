@@ -8,6 +8,9 @@ pub enum DaemonError {
     /// Another daemon holds one of the directories.
     #[error("another daemon{} is using {root}", pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default())]
     Running { root: PathBuf, pid: Option<i32> },
+    /// Another container engine has used the data root.
+    #[error("the data root {} belongs to {engine}: set data-root to another directory, or remove that setting", root.display())]
+    ForeignRoot { root: PathBuf, engine: &'static str },
     /// A daemon that should have handed over did not exit.
     #[error("cannot take over from the daemon that a command started (pid {pid}): {reason}")]
     Handover { pid: i32, reason: String },

@@ -20,7 +20,7 @@ pub const RUN_ROOT: &str = "/run/hoist";
 
 /// Directories in a data root. They contain environments, logs, volumes and setuid programs from images, so only root
 /// may enter them. Containers are not affected, as root has mounted the files that they see.
-const IN_DATA: [&str; 10] = [
+const IN_DATA: [&str; 11] = [
     "agent",
     "blobs",
     "build",
@@ -28,6 +28,7 @@ const IN_DATA: [&str; 10] = [
     "cluster",
     "containers",
     "images",
+    "logs",
     "networks",
     "snapshots",
     "volumes",
@@ -53,6 +54,7 @@ pub struct Roots {
 impl Roots {
     /// Creates the directories and locks both for this process.
     pub fn claim(settings: &DaemonSettings) -> Result<Self, DaemonError> {
+        refuse_foreign(&settings.data_root)?;
         let data = make(&settings.data_root, 0o710)?;
         let run = make(&settings.run_root, if own::is_users() { 0o700 } else { 0o755 })?;
         let locks = [lock(&data)?, lock(&run)?];
@@ -76,6 +78,27 @@ impl Drop for Roots {
         for path in &self.pid_files {
             let _ = fs_err::remove_file(path);
         }
+    }
+}
+
+/// Paths by which the data root of another engine is recognised.
+const FOREIGN: [(&str, &str); 6] = [
+    ("volumes/metadata.db", "Docker"),
+    ("network/files", "Docker"),
+    ("image/overlay2", "Docker"),
+    ("overlay-containers", "Podman"),
+    ("libpod", "Podman"),
+    ("io.containerd.metadata.v1.bolt", "containerd"),
+];
+
+/// Refuses a data root that another engine has used: both would take the other's volumes and containers for their own.
+/// One that already has Hoist's data must keep working.
+pub fn refuse_foreign(data: &Path) -> Result<(), DaemonError> {
+    match FOREIGN.iter().find(|(path, _)| data.join(path).exists()) {
+        Some((_, engine)) if !data.join("agent/node-id").exists() => {
+            Err(DaemonError::ForeignRoot { root: data.to_owned(), engine })
+        }
+        _ => Ok(()),
     }
 }
 

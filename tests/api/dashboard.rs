@@ -198,7 +198,11 @@ fn services_that_fail_again_and_again_need_a_person() {
     let host = Host::new();
     host.busybox();
     let check = "healthcheck: {test: [CMD, sh, -c, 'echo the queue is full; exit 1'], interval: 1s, retries: 1}";
-    host.write("compose.yaml", &PROJECT.replace("    init: true", &format!("    init: true\n    {check}")));
+    let policy = "deploy: {restart_policy: {delay: 100ms}}";
+    host.write(
+        "compose.yaml",
+        &PROJECT.replace("    init: true", &format!("    init: true\n    {check}\n    {policy}")),
+    );
     host.hoist(&["up", "-d"]);
     let http = Http::new(&host);
     let mut page = String::new();
@@ -262,6 +266,37 @@ fn newer_images_are_found_and_fetched() {
     assert_eq!(http.status("/projects/demo/up", &["-H", &own, "-d", "pull=1"]), 303);
     let version = || host.hoist(&["exec", "demo-web-1", "cat", "/version"]).stdout;
     assert!(wait_until(|| version() == "new\n"), "{}", http.ask("/projects/demo", &[]));
+}
+
+#[test]
+fn an_update_reads_the_files_with_the_same_variables_or_is_refused() {
+    let host = Host::new();
+    host.busybox();
+    let file = |release: u32| {
+        let service = format!(
+            "{{image: busybox, init: true, command: sleep 100{release}, volumes: ['data:/data', '~/notes:/notes']}}"
+        );
+        let text =
+            format!("name: demo\nservices: {{app: {service}}}\nvolumes: {{data: {{name: '${{STAGE:-dev}}'}}}}\n");
+        host.write("compose.yaml", &text);
+    };
+    file(1);
+    host.write("prod.env", "STAGE=prod\n");
+    host.hoist(&["up", "-d", "--env-file", "prod.env"]).ok();
+    let inspect = |format: &str| host.hoist(&["inspect", "-f", format, "demo-app-1"]).stdout;
+    let mounts = || inspect("{{range .Mounts}}{{.Source}} {{end}}");
+    let before = mounts();
+    let http = Http::new(&host);
+    let update = || http.ask("/projects/demo/up", &["-H", &format!("Origin: {}", http.origin), "-d", ""]);
+    file(2);
+    update();
+    assert!(wait_until(|| inspect("{{.Args}} {{.State.Status}}") == "[1002] running\n"));
+    assert_eq!(mounts(), before);
+
+    host.other("env", &["STAGE=test", crate::support::HOIST, "up", "-d"]).ok();
+    let refusal = "the variable STAGE was set in the shell";
+    assert!(wait_until(|| (update() + &http.ask("/projects/demo", &[])).contains(refusal)));
+    assert_eq!(host.hoist(&["volume", "ls", "-q"]).ok(), "prod\ntest\n");
 }
 
 #[test]

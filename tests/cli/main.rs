@@ -9,6 +9,7 @@ mod completion;
 mod compose;
 mod containers;
 mod credentials;
+mod deletion;
 mod examples;
 mod manifest;
 mod messages;

@@ -131,21 +131,33 @@ fn exit_code_from_is_the_containers_own() {
 }
 
 #[test]
-fn an_unhealthy_task_is_replaced() {
+fn an_unhealthy_container_is_replaced_only_if_the_file_asks_for_that() {
     let host = Host::new();
     host.busybox();
     host.write(
         "compose.yaml",
-        "name: sick\nservices:\n  w:\n    image: busybox\n    command: sleep 1000\n    stop_grace_period: 0s\n    healthcheck:\n      test: test ! -e /sick\n      interval: 200ms\n      retries: 1\n",
+        "name: sick
+x-common: &common
+  image: busybox
+  init: true
+  command: sleep 1000
+  healthcheck: {test: test ! -e /sick, interval: 200ms, retries: 1}
+services:
+  kept: {<<: *common, restart: always}
+  replaced: {<<: *common, deploy: {restart_policy: {delay: 100ms}}}
+",
     );
     host.hoist(&["up", "-d", "--wait"]).ok();
-    let id = || host.hoist(&["inspect", "-f", "{{.Id}}", "sick-w-1"]).stdout;
-    let first = id();
-    host.hoist(&["compose", "exec", "-T", "w", "touch", "/sick"]).ok();
-    assert!(wait_until(|| {
-        let now = id();
-        !now.trim().is_empty() && now != first
-    }));
+    let inspect = |name: &str, format: &str| host.hoist(&["inspect", "-f", format, &format!("sick-{name}-1")]).stdout;
+    let run = |name: &str| inspect(name, "{{.Id}} {{.State.StartedAt}}");
+    let (kept, replaced) = (run("kept"), run("replaced"));
+    host.hoist(&["compose", "exec", "-T", "kept", "touch", "/sick"]).ok();
+    assert!(wait_until(|| inspect("kept", "{{.State.Health.Status}}") == "unhealthy\n"));
+    host.hoist(&["compose", "exec", "-T", "replaced", "touch", "/sick"]).ok();
+    assert!(wait_until(|| ![replaced.as_str(), ""].contains(&run("replaced").trim_start())));
+    host.hoist(&["compose", "exec", "-T", "kept", "rm", "/sick"]).ok();
+    assert!(wait_until(|| inspect("kept", "{{.State.Health.Status}}") == "healthy\n"));
+    assert_eq!(run("kept"), kept);
 }
 
 #[test]

@@ -90,7 +90,7 @@ fn a_cluster_is_replaced_node_by_node_while_its_services_run() {
             assert_eq!(agreed(&cluster.hosts[at]), "1", "a manager of the older program is there");
         }
     }
-    assert!(until(|| (0..3).all(|at| agreed(&cluster.hosts[at]) == "6")), "{}", agreed(&cluster.hosts[0]));
+    assert!(until(|| (0..3).all(|at| agreed(&cluster.hosts[at]) == "7")), "{}", agreed(&cluster.hosts[0]));
     // The worker still runs the older program, and works as before.
     cluster.hosts[0].hoist(&["service", "update", "-d", "--env-add", "A=1", "--force", "web"]).ok();
     assert!(until(|| running(&cluster.hosts[0], "web") == 4 && containers(&cluster, "web").len() == 4));
@@ -102,7 +102,7 @@ fn a_cluster_is_replaced_node_by_node_while_its_services_run() {
     let (token, manager) = (cluster.token("manager"), format!("{}:2377", address(0)));
     let refused = cluster.hosts[4].hoist(&["swarm", "join", "--token", &token, &manager]).fails(1);
     assert!(refused.contains("only up to version 1"), "{refused}");
-    assert!(refused.contains("the managers use version 6: install a newer hoist on the node"), "{refused}");
+    assert!(refused.contains("the managers use version 7: install a newer hoist on the node"), "{refused}");
     let worker = cluster.node_id(3);
     let refused = cluster.hosts[1].hoist(&["node", "promote", &worker]).fails(1);
     assert!(refused.contains("install a newer hoist on the node before it becomes a manager"), "{refused}");
@@ -119,13 +119,13 @@ fn an_older_program_does_not_take_over_what_it_cannot_read() {
     cluster.init(&[]);
     cluster.join(1, "manager");
     (0..2).for_each(|at| cluster.wait_for(at, 2, 2));
-    assert!(until(|| agreed(&cluster.hosts[1]) == "6"));
+    assert!(until(|| agreed(&cluster.hosts[1]) == "7"));
     let (program, flags) = (HOIST, ["--cluster-protocol", "1"]);
     let host = &mut cluster.hosts[1];
     host.kill_daemon();
     let refusal = host.try_start_daemon_with(program, &flags).unwrap_err();
     assert!(
-        refusal.contains("version 6 of the cluster's protocol, and this program supports versions up to 1"),
+        refusal.contains("version 7 of the cluster's protocol, and this program supports versions up to 1"),
         "{refusal}"
     );
     assert!(refusal.contains("install a newer hoist here"), "{refusal}");
@@ -146,10 +146,10 @@ fn an_older_program_does_not_take_over_what_it_cannot_read() {
     );
     kept.hosts[0].replace_daemon(HOIST, &[]);
     kept.wait_for(0, 1, 1);
-    assert!(until(|| agreed(&kept.hosts[0]) == "6"));
-    let wrong = kept.hosts[0].try_start_daemon_with(HOIST, &["--cluster-protocol", "7"]).unwrap_err();
+    assert!(until(|| agreed(&kept.hosts[0]) == "7"));
+    let wrong = kept.hosts[0].try_start_daemon_with(HOIST, &["--cluster-protocol", "8"]).unwrap_err();
     assert!(
-        wrong.contains("invalid value \"7\" for --cluster-protocol") && wrong.contains("expected 1 to 6"),
+        wrong.contains("invalid value \"8\" for --cluster-protocol") && wrong.contains("expected 1 to 7"),
         "{wrong}"
     );
 }

@@ -154,6 +154,16 @@ impl Cut {
             let done = self.host.hoist(&[&["rm", "-f", "-v"], ids.as_slice()].concat());
             assert_eq!(done.code, 0, "{what}: rm: {}", done.stderr);
         }
+        // Hoist keeps the files of containers whose records are unreadable, and says in its log what to do.
+        if what.starts_with("containers/*/container.json") {
+            for entry in
+                fs::read_dir(self.host.data_root().join("containers")).expect("the directory is there").flatten()
+            {
+                let advice = format!("or remove the directory path={}", entry.path().display());
+                assert!(self.host.daemon_log().contains(&advice), "{what}: {advice}");
+                fs::remove_dir_all(entry.path()).expect("the directory can be removed");
+            }
+        }
         // The kernel removes a namespace's interfaces with some delay.
         wait_until(|| self.host.leftovers().is_empty());
         assert_eq!(self.host.leftovers(), [] as [String; 0], "{what}");

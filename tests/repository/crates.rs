@@ -153,6 +153,7 @@ const HOUSE: &[(&str, &[&str])] = &[
         "hoist-agent",
         &[
             "hoist-proto",
+            "hoist-link",
             "hoist-engine",
             "hoist-image",
             "hoist-build",

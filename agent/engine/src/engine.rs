@@ -1,6 +1,7 @@
 //! The engine's public API.
 
 mod build;
+mod cluster;
 mod exec;
 mod files;
 
@@ -57,6 +58,7 @@ impl Engine {
             metrics: Metrics::default(),
             runtimes: RwLock::new(Arc::new(options.runtimes.clone())),
             wide: RwLock::new(None),
+            cluster_data: RwLock::new(None),
             secrets: Secrets::new(&options.run_root),
             selinux: Selinux::open(options.defaults.selinux)?,
             tasks: TaskTracker::new(),

@@ -14,6 +14,7 @@ use hoist_volume::Volumes;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::cluster::ClusterData;
 use crate::container::{Execs, Handle, Registry};
 use crate::defaults::ContainerDefaults;
 use crate::events::{Actor, EventBus};
@@ -89,6 +90,7 @@ pub(crate) struct Inner {
     pub runtimes: RwLock<Arc<Runtimes>>,
     /// Manages the networks that span machines.
     pub wide: RwLock<Option<Arc<dyn WideNetworks>>>,
+    pub cluster_data: RwLock<Option<Arc<dyn ClusterData>>>,
     pub secrets: Secrets,
     pub selinux: Selinux,
     /// All background tasks.
@@ -109,6 +111,10 @@ impl Inner {
 
     pub(crate) fn runtimes(&self) -> Arc<Runtimes> {
         self.runtimes.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn cluster_data(&self) -> Option<Arc<dyn ClusterData>> {
+        self.cluster_data.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn wide(&self) -> Option<Arc<dyn WideNetworks>> {

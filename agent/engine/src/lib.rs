@@ -14,6 +14,7 @@ mod apparmor;
 mod attach;
 mod build;
 mod care;
+mod cluster;
 mod commit;
 mod container;
 mod copy;
@@ -42,6 +43,7 @@ mod spec;
 mod streams;
 mod wide;
 
+pub use cluster::ClusterData;
 pub use container::friendly_name;
 pub use defaults::ContainerDefaults;
 pub use engine::Engine;

@@ -1,5 +1,6 @@
 //! Reads logs: across rotations, from the end, and as they grow.
 
+mod kept;
 mod search;
 
 use std::collections::VecDeque;
@@ -35,16 +36,21 @@ const BLOCK: u64 = 64 << 10;
 
 impl Inner {
     pub(crate) async fn logs(self: &Arc<Self>, name: &str, options: LogOptions) -> Result<LogStream> {
-        let handle = self.registry.find(name)?;
+        let (handle, path) = match self.registry.find(name) {
+            Ok(handle) => (Some(handle.clone()), handle.paths().log),
+            Err(error) => (None, self.kept_log(name).ok_or(error)?.path),
+        };
         if !options.stdout && !options.stderr {
             return Err(EngineError::InvalidParameter("you must choose at least one stream".into()));
         }
-        let path = handle.paths().log;
         if path.as_os_str().is_empty() {
             return Err(EngineError::InvalidParameter("the logging driver of the container keeps no logs".into()));
         }
         // Starts to watch before the first read, so that no line is missed between the two.
-        let watch = if options.follow { watch(&handle).await } else { None };
+        let watch = match handle.filter(|_| options.follow) {
+            Some(handle) => watch(&handle).await,
+            None => None,
+        };
         let (sender, receiver) = mpsc::channel(BATCH);
         let closing = self.closing.clone();
         let is_cut = options.tail.is_none() && options.since.is_none() && cut_mark(&path).exists();

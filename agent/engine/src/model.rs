@@ -74,6 +74,9 @@ pub struct State {
     pub restart_count: u32,
     /// Whether a user has stopped it, in which case `unless-stopped` does not restart it.
     pub stopped_by_hand: bool,
+    /// Whether its last run ended because the machine went down.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub interrupted: bool,
     /// `None` without a health check.
     pub health: Option<Health>,
     /// The devices that it holds while it runs, or held when it last ran.
@@ -417,4 +420,16 @@ pub struct CheckpointOptions {
     pub dir: Option<std::path::PathBuf>,
     /// Whether the container continues to run.
     pub leave_running: bool,
+}
+
+impl Container {
+    /// Returns the container as a user of its image, for the image store.
+    pub fn image_use(&self) -> Option<hoist_image::ContainerUse> {
+        Some(hoist_image::ContainerUse {
+            image: self.image_id.parse().ok()?,
+            container: self.id.to_string(),
+            image_name: self.spec.image.clone(),
+            running: self.state.status.is_up(),
+        })
+    }
 }

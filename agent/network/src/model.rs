@@ -101,6 +101,12 @@ pub struct Peer {
     /// Whether it accepts new connections. In the name service, such members come before the others.
     #[serde(default)]
     pub serving: bool,
+    /// Whether it is not healthy yet. It gets connections to the virtual address while no member serves.
+    #[serde(default)]
+    pub starting: bool,
+    /// Whether its machine is gone, so that balanced connections to it are reset.
+    #[serde(default)]
+    pub lost: bool,
 }
 
 impl Network {

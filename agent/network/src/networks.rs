@@ -20,6 +20,7 @@ use crate::model::{
 use crate::netlink::{Notes, Watch};
 use crate::options::Options;
 use crate::place::Place;
+use crate::subnet::Subnet;
 use crate::uplink::Uplink;
 
 /// The networks of one daemon. Clones share them.
@@ -389,6 +390,16 @@ impl Networks {
     #[hoist_toolbox::boxed]
     pub async fn warnings(&self) -> Vec<String> {
         self.with(Core::warnings).await
+    }
+
+    /// Returns the destinations of the machine's routes, without the default route and those of Hoist's networks.
+    ///
+    /// # Errors
+    /// Fails if the kernel does not list them.
+    #[hoist_toolbox::boxed]
+    pub async fn host_routes(&self) -> Result<Vec<Subnet>, Error> {
+        let taken = self.with(|core| core.taken("")).await?;
+        Ok(taken.routes.into_iter().map(|(destination, _)| destination).collect())
     }
 
     /// Runs a change on the core, after those that were requested earlier.

@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, Weak};
 use hoist_engine::{EngineError, ErrorKind, RemoveOptions, StopOptions, Timeout};
 use hoist_proto::{
     label::TASK_SERVICE,
-    spec::{Health, Task, TaskCheckpoint, TaskStatus},
+    spec::{Health, Task, TaskCheckpoint, TaskState, TaskStatus},
 };
 use hoist_toolbox::chain;
 use tokio::sync::Notify;
@@ -67,11 +67,20 @@ impl Containers for OnEngine {
         }
     }
 
-    /// Also remembers the container's anonymous volumes for its successor.
+    /// Also remembers the container's anonymous volumes for its successor, and keeps the log of one that is replaced.
     async fn remove(&self, id: &str, task: &Task) -> Result<(), String> {
         let volumes = task.spec.remove_volumes;
         if !volumes && let Ok(found) = self.inner.engine.inspect(id).await {
             self.leave_volumes(task, anonymous(&found));
+        }
+        if task.desired <= TaskState::Running
+            && let Err(error) = self.inner.engine.keep_log(id)
+        {
+            tracing::warn!(
+                container = id,
+                error = chain(&error),
+                "cannot keep the log of a container that is replaced"
+            );
         }
         match self.inner.engine.remove(id, RemoveOptions { force: true, volumes }).await {
             Ok(()) => Ok(()),

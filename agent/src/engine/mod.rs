@@ -8,9 +8,13 @@
 //!   date.
 //! - `attach` lets containers that are not tasks join the cluster's networks.
 //! - `images` finds nodes that have an image, and `pull` reports the progress of a pull.
+//! - `secrets` restores secrets after a reboot, `cluster_data` exchanges what is known about volumes and images with the
+//!   managers, and `collect` removes the logs and images of old tasks.
 
 mod attach;
 mod checkpoint;
+mod cluster_data;
+mod collect;
 mod container;
 mod describe;
 mod devices;
@@ -20,6 +24,7 @@ mod networks;
 mod prepare;
 mod pull;
 mod resources;
+mod secrets;
 mod start;
 mod status;
 mod template;
@@ -37,7 +42,7 @@ use hoist_proto::{
     id::{NodeId, ServiceId},
     label::TASK,
     spec::{ClusterNetwork, ClusterVolume, ContainerSpec, DeviceKind, JobBatch, Mount, NodeDescription},
-    wire::dispatcher_client::DispatcherClient,
+    wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 use hoist_toolbox::blocking;
 use tokio::sync::Notify;
@@ -54,6 +59,8 @@ const DEVICES_EVERY: Duration = Duration::from_millis(500);
 /// How often to look for devices that were added or removed.
 const HARDWARE_EVERY: Duration = Duration::from_secs(30);
 
+/// How often to look at the machine's routes.
+const ROUTES_EVERY: Duration = Duration::from_secs(1);
 /// The directory for checkpoints of tasks that specify none.
 const CHECKPOINTS: &str = "checkpoints";
 
@@ -78,6 +85,10 @@ struct Inner {
     /// Anonymous volumes of containers that were removed to be recreated, by service and slot.
     left: Mutex<HashMap<(ServiceId, u32), LeftVolumes>>,
     described: Mutex<Described>,
+    releases: Mutex<collect::Releases>,
+    /// Notified when a log or an image may no longer be needed.
+    may_collect: Notify,
+    volumes_changed: Notify,
 }
 
 /// Anonymous volumes: where they were mounted, and their names.
@@ -104,6 +115,9 @@ impl OnEngine {
             progress,
             attachments: Attachments::default(),
             image_nodes: config.images.clone(),
+            releases: Mutex::new(collect::load(&dir)),
+            may_collect: Notify::new(),
+            volumes_changed: Notify::new(),
             dir,
             watched: Mutex::default(),
             left: Mutex::default(),
@@ -122,6 +136,11 @@ impl OnEngine {
                     None => return,
                 },
             };
+            match (event.kind, event.action.as_ref()) {
+                ("volume", "create" | "destroy") => self.inner.volumes_changed.notify_one(),
+                ("image", _) | ("container", "destroy") => self.inner.may_collect.notify_one(),
+                _ => {}
+            }
             if event.kind != "container" || event.action.starts_with("exec_") {
                 continue;
             }
@@ -160,10 +179,12 @@ impl Machine for OnEngine {
     async fn agent_started(&self) {
         self.fill_networks().await;
         self.inner.engine.set_wide_networks(Some(Arc::new(self.clone())));
+        self.inner.engine.set_cluster_data(Some(Arc::new(self.clone())));
     }
 
     fn agent_stopped(&self) {
         self.inner.engine.set_wide_networks(None);
+        self.inner.engine.set_cluster_data(None);
     }
 
     async fn describe(&self) -> NodeDescription {
@@ -219,8 +240,35 @@ impl Machine for OnEngine {
     }
 
     async fn save(&self, assignments: Vec<u8>) -> io::Result<()> {
+        self.inner.may_collect.notify_one();
         let file = self.file();
         blocking(move || identity::write(&file, &assignments)).await
+    }
+
+    async fn load_secrets(&self) -> io::Result<Option<Vec<u8>>> {
+        let dir = self.inner.dir.clone();
+        blocking(move || secrets::load(&dir)).await
+    }
+
+    async fn save_secrets(&self, saved: Option<Vec<u8>>) -> io::Result<()> {
+        let dir = self.inner.dir.clone();
+        blocking(move || secrets::save(&dir, saved.as_deref())).await
+    }
+
+    async fn restore_secrets(&self) {
+        self.restore_all_secrets().await;
+    }
+
+    async fn inventory(&self) -> Option<Inventory> {
+        Some(self.take_inventory().await)
+    }
+
+    async fn wait_for_inventory(&self) {
+        let _ = tokio::time::timeout(ROUTES_EVERY, self.inner.volumes_changed.notified()).await;
+    }
+
+    fn former_ids(&self) -> Vec<String> {
+        identity::former_ids(&self.inner.dir)
     }
 
     async fn session_began(&self, client: DispatcherClient<Connection>, session: &str) {
@@ -245,7 +293,7 @@ impl Machine for OnEngine {
             self.inner.resources.drop_network(network).await;
         }
         for volume in volumes {
-            self.inner.resources.drop_volume(volume).await;
+            self.inner.resources.drop_volume(volume, &self.inner.node).await;
         }
     }
 }

@@ -93,6 +93,8 @@ fn peer(member: NetworkMember, own: &NodeId) -> Peer {
         service: member.service.map(|service| service.to_string()),
         via: member.via,
         serving: member.serving,
+        starting: member.starting,
+        lost: member.lost,
     }
 }
 

@@ -33,9 +33,7 @@ impl OnEngine {
         for network in &order.networks {
             self.network(network).await?;
         }
-        let uname = rustix::system::uname();
-        let hostname = uname.nodename().to_string_lossy().into_owned();
-        let values = Values::new(task, hostname, super::describe::architecture().to_owned());
+        let values = template_values(task);
         for mut volume in order.volumes.iter().cloned() {
             if volume.spec.name.contains("{{") {
                 // Each task has its own volume. A missing one is created even if it is declared as external, because
@@ -48,7 +46,10 @@ impl OnEngine {
         order.check()?;
         let mut left = self.take_left_volumes(task);
         match self.present(task).await? {
-            Present::Ours(id) => return Ok(self.watch(id)),
+            Present::Ours(id) => {
+                self.restore_secrets_of(&id, task)?;
+                return Ok(self.watch(id));
+            }
             Present::Replaced(volumes) => left.extend(volumes),
             Present::Nothing => {}
         }
@@ -81,6 +82,9 @@ impl OnEngine {
             Ok(created) => {
                 for warning in created.warnings {
                     tracing::warn!(task = %task.id, "{warning}");
+                }
+                if let Ok(container) = self.inner.engine.inspect(created.id.as_str()).await {
+                    self.note_release(task, &container.image_id, false);
                 }
                 Ok(self.watch(created.id.to_string()))
             }
@@ -139,6 +143,7 @@ impl OnEngine {
         {
             return Ok(Some(id.to_string()));
         }
+        let is_new = there.is_none();
         let reference: Reference = container.image.parse().map_err(|error| chain(&error))?;
         let platform: Option<Platform> =
             container.platform.as_deref().map(str::parse).transpose().map_err(|error| chain(&error))?;
@@ -156,11 +161,26 @@ impl OnEngine {
         };
         tokio::select! {
             pulled = images.pull(&reference, options, Arc::new(teller)) => match pulled {
-                Ok(_) => Ok(None),
+                Ok(image) => {
+                    self.note_release(task, &image.id.to_string(), is_new);
+                    Ok(None)
+                }
                 Err(error) => Err(chain(&error).into()),
             },
             () = unwanted => Err(NotPrepared::Unwanted),
         }
+    }
+
+    /// Gives a task's container the secrets that a reboot has erased.
+    pub(super) fn restore_secrets_of(&self, container: &str, task: &Task) -> Result<(), String> {
+        let engine = &self.inner.engine;
+        if !engine.lacks_secrets(container).map_err(|error| chain(&error))? {
+            return Ok(());
+        }
+        let (mut spec, values) = (task.spec.container.clone(), template_values(task));
+        values.fill(&mut spec, false)?;
+        self.fill_files(&mut spec, &values)?;
+        engine.restore_secrets(container, &spec.files).map_err(|error| chain(&error))
     }
 
     /// Replaces references to stored secrets and configs with their content.
@@ -200,6 +220,11 @@ impl OnEngine {
         }
         Ok(())
     }
+}
+
+fn template_values(task: &Task) -> Values<'_> {
+    let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    Values::new(task, hostname, super::describe::architecture().to_owned())
 }
 
 /// Sets the addresses and names that the cluster has assigned to the task.

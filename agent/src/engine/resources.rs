@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 use hoist_engine::Engine;
 use hoist_network::{Overlay, Subnet};
 use hoist_proto::{
-    id::{NetworkId, VolumeId},
+    id::{NetworkId, NodeId, VolumeId},
     label::{CONFIG_HASH, PROJECT},
     spec::{ClusterNetwork, ClusterVolume, ENCRYPTED, IpamPool, NetworkSpec, OVERLAY},
 };
@@ -59,7 +59,8 @@ impl Resources {
         loop {
             let freed = self.inner.freed.notified();
             let holder = {
-                let _making = self.inner.making.lock().await;
+                let mut pending = self.inner.making.lock().await;
+                pending.networks.remove(&record.id);
                 match self.try_network(record, data_path, own).await? {
                     Found::There => return Ok(false),
                     Found::Made => return Ok(true),
@@ -152,7 +153,9 @@ impl Resources {
 
     /// Ensures that the volume exists. The error is shown to users.
     pub(super) async fn volume(&self, record: &ClusterVolume) -> Result<(), String> {
-        let _making = self.inner.making.lock().await;
+        let mut pending = self.inner.making.lock().await;
+        // An earlier `down -v` could not remove it. That order must not apply to the data that is written from now on.
+        pending.volumes.retain(|_, earlier| earlier.spec.name != record.spec.name);
         let (volumes, record) = (self.inner.engine.volumes().clone(), record.clone());
         let progress = self.inner.progress.clone();
         let made = tokio::task::spawn_blocking(move || {
@@ -215,13 +218,20 @@ impl Resources {
         }
     }
 
-    /// Removes a volume whose record is gone, with its data.
-    pub(super) async fn drop_volume(&self, record: ClusterVolume) {
+    /// Removes a volume whose record is gone, with its data, if it was created for the project or used by it on this node.
+    pub(super) async fn drop_volume(&self, record: ClusterVolume, node: &NodeId) {
         if record.external {
             return;
         }
         let mut pending = self.inner.making.lock().await;
-        self.inner.progress.resource(&format!("Volume {}", record.spec.name), "Removing", None);
+        let there = self.inner.engine.volumes().inspect(&record.spec.name);
+        let is_foreign = there.is_ok_and(|there| there.labels.get(PROJECT) != record.project.as_ref());
+        let resource = format!("Volume {}", record.spec.name);
+        if is_foreign && record.nodes.last() != Some(node) {
+            let why = format!("the one on {} was not created for this project", hoist_toolbox::host_name());
+            return self.inner.progress.resource(&resource, "Kept", Some(why));
+        }
+        self.inner.progress.resource(&resource, "Removing", None);
         self.try_drop_volume(&mut pending, record, true).await;
     }
 

@@ -36,6 +36,8 @@ impl Agent {
         let events = config.engine.events().subscribe(None);
         let (follower, cancel) = (machine.clone(), shared.cancel.clone());
         shared.loops.spawn(async move { follower.follow(events, cancel).await });
+        let (collector, cancel) = (machine.clone(), shared.cancel.clone());
+        shared.loops.spawn(async move { collector.collect(cancel).await });
         let AgentConfig { node, clock, protocol, dispatchers, .. } = config;
         Self::run(Arc::new(machine), NodeConfig { node, clock, protocol, dispatchers }, shared).await
     }

@@ -13,6 +13,7 @@ pub(super) fn of(container: &Container, before: &TaskStatus) -> TaskStatus {
     status.image_id = Some((&container.image_id).into());
     status.restart_count = state.restart_count;
     status.pid = state.pid;
+    status.interrupted = state.interrupted && !state.stopped_by_hand;
     status.health = match state.health.as_ref().map(|health| health.status) {
         None => Health::None,
         Some(HealthStatus::Starting) => Health::Starting,
@@ -22,7 +23,9 @@ pub(super) fn of(container: &Container, before: &TaskStatus) -> TaskStatus {
     match state.status {
         Status::Running | Status::Paused | Status::Restarting => {
             status.state = TaskState::Running;
-            status.error = None;
+            // The reason why the restart policy cannot start it.
+            status.error =
+                Some(state.error.clone()).filter(|error| !error.is_empty() && state.status == Status::Restarting);
             status.exit_code = state.exit_code.filter(|_| state.status == Status::Restarting);
             status.message = match state.status {
                 Status::Paused => "paused".into(),
@@ -62,6 +65,7 @@ fn ended(container: &Container, status: &mut TaskStatus) {
     status.message = format!("exited ({code})").into();
     status.error = Some(match (state.error.is_empty(), state.oom_killed) {
         (false, _) => state.error.clone(),
+        (true, _) if state.interrupted => format!("exited ({code}): its machine went down"),
         (true, true) => format!("exited ({code}): killed because it ran out of memory"),
         (true, false) => format!("exited ({code})"),
     });

@@ -36,7 +36,7 @@ pub(crate) struct Driver {
 const DRAIN: Duration = Duration::from_millis(200);
 
 /// How to continue after a step.
-enum Next {
+pub(super) enum Next {
     /// Take the next step at once.
     Again,
     /// Wait for news from the manager or the engine.
@@ -75,6 +75,10 @@ impl Driver {
                 Next::Wait => None,
                 Next::Pause(pause) => Some(pause),
             };
+            if self.worker.reports().get(&task.id).is_none() {
+                // The last agent may have saved this status without reaching a manager.
+                self.worker.reports().set(&task.id, self.status.clone());
+            }
             let container = self.container.as_ref();
             tokio::select! {
                 biased;
@@ -181,7 +185,12 @@ impl Driver {
             && let Some(seen) = self.machine().look(&container.id, &self.status).await
             && self.has_started(task, &seen)
         {
-            self.set(seen.status);
+            let status = if seen.status.interrupted {
+                TaskStatus { state: TaskState::Running, exit_code: seen.exit_code, ..self.status.clone() }
+            } else {
+                seen.status
+            };
+            self.set(status);
             return Next::Again;
         }
         self.report(TaskState::Starting, "being started");
@@ -221,9 +230,15 @@ impl Driver {
             self.fail(TaskState::Failed, "has ended", "its container was removed".into());
             return Next::Again;
         };
-        if now.state == TaskState::Running && now.health == Health::Unhealthy && is_replaced(task) {
-            // Report this at once, but the end only when the container is gone, so that the next task does not find it.
+        if now.interrupted && self.survives_reboot(task) {
+            return self.resume(task, now.exit_code).await;
+        }
+        let is_unhealthy = now.state == TaskState::Running && !now.is_restarting() && now.health == Health::Unhealthy;
+        if is_unhealthy {
             now.error = Some(why.clone());
+        }
+        if is_unhealthy && is_replaced(task) {
+            // Report this at once, but the end only when the container is gone, so that the next task does not find it.
             now.message = "unhealthy, being replaced".into();
             self.set(now);
             self.stop_and_remove(task).await;
@@ -263,6 +278,14 @@ impl Driver {
     async fn shut_down(&mut self, task: &Task) -> Next {
         if self.container.is_none() {
             self.container = self.machine().find(task, self.status.container_id.as_deref()).await;
+        }
+        // If it has ended by itself while the node was away, that result counts.
+        if let Some(container) = self.container.as_ref().filter(|_| self.status.state == TaskState::Running)
+            && let Some(Seen { status, .. }) = self.machine().look(&container.id, &self.status).await
+            && status.state == TaskState::Complete
+        {
+            self.set(status);
+            return Next::Again;
         }
         self.drain(task).await;
         self.write_down(task).await;
@@ -337,7 +360,7 @@ impl Driver {
         }
     }
 
-    fn try_later(&mut self, message: &str, error: String) -> Next {
+    pub(super) fn try_later(&mut self, message: &str, error: String) -> Next {
         let pause = self.retry;
         self.retry = (self.retry * 2).min(LONGEST_RETRY);
         let mut status = self.status.clone();
@@ -355,7 +378,7 @@ impl Driver {
         self.set(status);
     }
 
-    fn fail(&mut self, state: TaskState, message: &str, error: String) {
+    pub(super) fn fail(&mut self, state: TaskState, message: &str, error: String) {
         self.status.pid = None;
         let mut status = self.status.clone();
         status.state = state;
@@ -368,6 +391,10 @@ impl Driver {
     pub(super) fn set(&mut self, mut status: TaskStatus) {
         if status.state != self.status.state {
             status.at = self.worker.inner.clock.now();
+        }
+        if status.restart_count > self.status.restart_count && status.served_before_restart.is_none() {
+            let served = self.status.running_since.map(|since| self.worker.inner.clock.now().duration_since(since));
+            status.served_before_restart = Some(served.and_then(|served| served.try_into().ok()).unwrap_or_default());
         }
         if status.serves() && !self.status.serves() {
             status.running_since = Some(self.worker.inner.clock.now());
@@ -401,7 +428,11 @@ async fn news(container: Option<&Container>) {
     }
 }
 
-/// Returns whether an unhealthy task is replaced by a new one: always, unless its policy is never to restart.
+/// Returns whether an unhealthy task is replaced by a new one. Compose leaves such a container alone, so a project's
+/// file has to ask for that with `deploy.restart_policy`.
 fn is_replaced(task: &Task) -> bool {
-    task.spec.restart.as_ref().is_none_or(|policy| policy.condition != RestartCondition::None)
+    match &task.spec.restart {
+        Some(policy) => policy.condition != RestartCondition::None,
+        None => task.project.is_none() || task.spec.replace_unhealthy,
+    }
 }

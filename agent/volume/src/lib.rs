@@ -8,10 +8,12 @@
 #![forbid(unsafe_code)]
 
 mod error;
+mod first_copy;
 mod local;
 mod model;
 mod volumes;
 
 pub use error::Error;
+pub use first_copy::FirstCopy;
 pub use model::{PruneOptions, PruneReport, Volume};
 pub use volumes::{Volumes, subpath};

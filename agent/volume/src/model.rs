@@ -43,6 +43,8 @@ pub struct PruneOptions {
     /// `key` or `key=value`; all must match.
     pub labels: Vec<String>,
     pub without_labels: Vec<String>,
+    /// Volumes that stay in any case, because services need them.
+    pub keep: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

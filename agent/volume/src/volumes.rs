@@ -12,10 +12,12 @@ use hoist_toolbox::json;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use crate::model::{PruneOptions, PruneReport, Record, Volume};
-use crate::{Error, local};
+use crate::{Error, FirstCopy, local};
 
 const RECORD: &str = "volume.json";
 const DATA: &str = "_data";
+/// The suffix of a volume's directory while it is being removed.
+const REMOVED: &str = ".removed";
 /// Docker's label, by which its tools recognise an anonymous volume.
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
@@ -52,8 +54,10 @@ impl Volumes {
             let dir = dir?;
             let (Ok(name), true) = (dir.file_name().into_string(), dir.file_type()?.is_dir()) else { continue };
             if name.starts_with('.') {
-                // Its removal was interrupted.
-                fs_err::remove_dir_all(dir.path())?;
+                // Either its removal was interrupted, or it is not ours, such as a file server's `.snapshot`.
+                if name.ends_with(REMOVED) {
+                    fs_err::remove_dir_all(dir.path())?;
+                }
                 continue;
             }
             let data = dir.path().join(DATA);
@@ -139,7 +143,7 @@ impl Volumes {
         local::unmount(&entry.volume.mountpoint)?;
         let dir = self.inner.root.join(name);
         // Rename it first, so that a crash in between does not leave a volume that has lost some of its files.
-        let doomed = self.inner.root.join(format!(".{name}.removed"));
+        let doomed = self.inner.root.join(format!(".{name}{REMOVED}"));
         fs_err::rename(&dir, &doomed)?;
         entries.remove(name);
         drop(entries);
@@ -155,6 +159,7 @@ impl Volumes {
         let unused = self.list().into_iter().filter(|volume| {
             let has = |label: &String| has_label(&volume.labels, label);
             volume.users.is_empty()
+                && !options.keep.contains(&volume.name)
                 && (options.all || volume.anonymous)
                 && options.labels.iter().all(has)
                 && !options.without_labels.iter().any(has)
@@ -219,6 +224,15 @@ impl Volumes {
             local::unmount(&entry.volume.mountpoint)?;
         }
         Ok(true)
+    }
+
+    /// Waits until no first copy into a mounted volume is in progress, and repairs one that was interrupted. If the volume
+    /// is empty then, returns the right to fill it.
+    ///
+    /// # Errors
+    /// Fails if the volume's files cannot be read or changed.
+    pub fn first_copy(&self, name: &str) -> Result<Option<FirstCopy>, Error> {
+        Ok(FirstCopy::begin(&self.inner.root.join(name), &self.inspect(name)?.mountpoint)?)
     }
 
     /// Returns the volume's size on disk, in bytes.

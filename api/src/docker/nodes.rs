@@ -61,6 +61,10 @@ pub async fn update(
     control.update_node(&name, Some(version), translate::node_spec(body)?).await?;
     if let Ok(node) = control.node(&name) {
         publish(&state, "update", &node);
+        // A leader that is demoted stops answering before that is done.
+        if state.member.node() != Some(node.id) {
+            control.wait_for_demotion(&name).await;
+        }
     }
     Ok(StatusCode::OK)
 }

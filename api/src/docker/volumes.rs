@@ -8,6 +8,7 @@ use axum::{
     http::StatusCode,
 };
 use hoist_engine::Actor;
+use hoist_proto::label;
 use hoist_proto::spec::VolumeSpec;
 use hoist_volume::{PruneOptions, Volume, Volumes};
 
@@ -26,17 +27,21 @@ pub async fn with_volumes<T: Send + 'static>(
 }
 
 pub async fn list(With(state): With<State>, params: Params) -> Result<Json<dto::VolumeList>, ApiError> {
+    Ok(Json(dto::VolumeList { volumes: matching(&state, &params).await?, warnings: None }))
+}
+
+/// Returns this machine's volumes that match the request's filters.
+pub async fn matching(state: &State, params: &Params) -> Result<Vec<dto::Volume>, ApiError> {
     let filters = params.filters()?.only(&["dangling", "driver", "label", "label!", "name"])?;
     let dangling = filters.flag("dangling")?;
-    let volumes = with_volumes(&state, |volumes| Ok(volumes.list())).await?;
+    let volumes = with_volumes(state, |volumes| Ok(volumes.list())).await?;
     let fits = |volume: &Volume| {
         filters.any("driver", |value| *value == volume.driver)
             && filters.any("name", |value| volume.name.contains(value.as_str()))
             && filters.labels(&volume.labels)
             && dangling.is_none_or(|dangling| volume.users.is_empty() == dangling)
     };
-    let volumes = volumes.iter().filter(|volume| fits(volume)).map(show).collect();
-    Ok(Json(dto::VolumeList { volumes, warnings: None }))
+    Ok(volumes.iter().filter(|volume| fits(volume)).map(show).collect())
 }
 
 /// Converts a volume to Docker's format.
@@ -50,6 +55,7 @@ pub fn show(volume: &Volume) -> dto::Volume {
         options: (!volume.options.is_empty()).then(|| volume.options.clone()),
         scope: "local".to_owned(),
         usage_data: None,
+        node: None,
     }
 }
 
@@ -59,6 +65,13 @@ pub async fn create(
 ) -> Result<(StatusCode, Json<dto::Volume>), ApiError> {
     if body.cluster_volume_spec.is_some() {
         return Err(ApiError::bad_request("cluster volumes are not supported"));
+    }
+    // Compose creates a project's volumes without being asked to.
+    if body.labels.contains_key(label::PROJECT)
+        && body.driver_opts.is_empty()
+        && let Some(warning) = state.engine.check_new_volume(&body.name).await?
+    {
+        tracing::warn!("{warning}");
     }
     let spec =
         VolumeSpec { name: body.name, driver: body.driver, driver_options: body.driver_opts, labels: body.labels };
@@ -95,6 +108,16 @@ pub async fn remove(
     Path(name): Path<String>,
     params: Params,
 ) -> Result<StatusCode, ApiError> {
+    let is_unused =
+        state.engine.volumes().inspect(&name).is_ok_and(|volume| volume.users.is_empty() && !volume.anonymous);
+    if is_unused
+        && !params.flag("force")
+        && let Some(user) = state.engine.resources_in_use().await.and_then(|mut in_use| in_use.volumes.remove(&name))
+    {
+        return Err(ApiError::conflict(format!(
+            "volume is in use: {name} by {user}; remove that first, or use --force"
+        )));
+    }
     let wanted = name.clone();
     let removed = with_volumes(&state, move |volumes| {
         let driver = volumes.inspect(&wanted)?.driver;
@@ -128,9 +151,20 @@ pub async fn prune(
     params: Params,
 ) -> Result<Json<dto::Pruned>, ApiError> {
     let filters = params.filters()?.only(&["all", "label", "label!"])?;
+    // Before version 1.42, named volumes were removed too.
+    let all = filters.flag("all")?.unwrap_or(version < ApiVersion(1, 42));
+    let keep = match state.engine.resources_in_use().await {
+        Some(in_use) => in_use.volumes.into_keys().collect(),
+        None if all => {
+            return Err(ApiError::unavailable(
+                "cannot prune named volumes while this node's part of the cluster is not running, as services may need them: see \"hoist info\", or remove them by name",
+            ));
+        }
+        None => Vec::new(),
+    };
     let options = PruneOptions {
-        // Before version 1.42, named volumes were removed too.
-        all: filters.flag("all")?.unwrap_or(version < ApiVersion(1, 42)),
+        all,
+        keep,
         labels: filters.get("label").to_vec(),
         without_labels: filters.get("label!").to_vec(),
     };

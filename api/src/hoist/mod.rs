@@ -8,6 +8,7 @@
 //! - [`jobs`]: jobs, the queue's rules, and usage.
 //! - [`logs`]: finds lines in the logs of containers.
 //! - [`network`]: problems on this machine that keep containers from the network.
+//! - [`nodes`]: the volumes of all nodes, the tasks that a drain has to move, and the paths that a client wants to mount.
 //! - [`snapshot`]: saves and restores the whole state of the cluster.
 //! - [`run`] and [`exec`]: do on one connection what takes Docker's clients several requests.
 
@@ -19,6 +20,7 @@ pub mod exec;
 pub mod jobs;
 pub mod logs;
 pub mod network;
+pub mod nodes;
 pub mod projects;
 pub mod run;
 mod session;

@@ -42,10 +42,13 @@ pub fn task(task: &Task, job: bool, networks: &BTreeMap<NetworkId, Arc<ClusterNe
             .collect(),
         status: dto::TaskStatus {
             timestamp: time::moment(Some(if status.state == TaskState::New { task.meta.created } else { status.at })),
-            // Docker only calls a healthy task running.
-            state: if status.is_coming_up() { TaskState::Starting } else { status.state }.to_string(),
+            state: status.displayed_state().to_string(),
             message: status.message.to_string(),
-            err: status.error.clone().unwrap_or_default(),
+            err: status
+                .error
+                .clone()
+                .or_else(|| status.is_restarting().then(|| status.message.to_string()))
+                .unwrap_or_default(),
             container_status: container,
             port_status: dto::PortStatus { ports: host_ports(task) },
         },

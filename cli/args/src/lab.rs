@@ -23,7 +23,7 @@ pub enum LabCommand {
     Heal(HealArgs),
     /// Limit the bandwidth of machines, or add delay and packet loss
     Slow(SlowArgs),
-    /// Simulate a power failure: kill machines' daemons and containers
+    /// Simulate a power failure: kill machines' daemons and containers, and empty their run roots
     Kill(KillArgs),
     /// Shut down machines' daemons cleanly; their containers keep running
     Stop(NodesArgs),

@@ -93,6 +93,9 @@ pub struct UpdateArgs {
     /// Role of the node: worker or manager
     #[arg(long, value_name = "ROLE")]
     pub role: Option<String>,
+    /// With --availability drain, wait until all tasks on the node have stopped
+    #[arg(long, requires = "availability")]
+    pub wait: bool,
     #[arg(value_name = "NODE")]
     pub node: String,
 }

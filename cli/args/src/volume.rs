@@ -57,6 +57,9 @@ pub struct InspectArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist volume ls -q --filter dangling=true")]
 pub struct LsArgs {
+    /// List the volumes of all nodes of the cluster, not only of this machine
+    #[arg(long)]
+    pub all_nodes: bool,
     /// Filter by a condition, such as dangling=true, name=TEXT, label=KEY
     #[arg(short, long = "filter", value_name = "KEY=VALUE")]
     pub filters: Vec<String>,

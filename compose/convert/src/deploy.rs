@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use hoist_compose::model::{self, Deploy, Service};
 use hoist_proto::spec::{
-    Constraint, EndpointMode, FailureAction, Placement, PlacementStrategy, Rebalance, RestartCondition, ServiceMode,
-    ServiceRestart, UpdateConfig, UpdateOrder, VolumePolicy,
+    Constraint, EndpointMode, Exclusive, FailureAction, Placement, PlacementStrategy, Rebalance, RestartCondition,
+    ServiceMode, ServiceRestart, UpdateConfig, UpdateOrder, VolumePolicy,
 };
 
 use super::Problems;
@@ -81,6 +81,9 @@ pub(super) fn placement(service: &Service, problems: &mut Problems) -> Placement
         problems.add(&service.name, format!("deploy.labels: {why}"));
     }
     if let Err(why) = VolumePolicy::of_labels(&labels) {
+        problems.add(&service.name, format!("deploy.labels: {why}"));
+    }
+    if let Err(why) = Exclusive::of_labels(&labels) {
         problems.add(&service.name, format!("deploy.labels: {why}"));
     }
     Placement {

@@ -25,7 +25,7 @@ use hoist_proto::{
 };
 use hoist_toolbox::json::digest;
 
-pub use local_files::{own_paths, read_files, read_secret_file};
+pub use local_files::{own_paths, project_inputs, read_files, read_secret_file};
 pub use one_off::{OneOff, one_off};
 
 /// The records that a project describes, not yet compared with the existing ones.
@@ -171,6 +171,7 @@ fn one_service(
             config_hash,
             working_dir,
             config_files,
+            ..ComposeOrigin::default()
         }),
         mode,
         task,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use hoist_compose::model::{MountKind, Project};
-use hoist_proto::spec::GivenFile;
+use hoist_proto::spec::{GivenFile, ProjectInputs};
 
 use crate::needed_files;
 
@@ -41,6 +41,17 @@ pub fn own_paths(project: &Project) -> Vec<String> {
     let mounts = project.services.values().flat_map(|service| &service.volumes);
     let binds = mounts.filter(|mount| mount.kind == MountKind::Bind).filter_map(|mount| mount.source.clone());
     binds.filter(|source| !is_shared && Path::new(source).starts_with(directory)).collect()
+}
+
+/// Returns what the project's files were read with, for `UpRequest::inputs`.
+pub fn project_inputs(project: &Project) -> ProjectInputs {
+    ProjectInputs {
+        env_files: project.variables.env_files.iter().map(|path| path.display().to_string()).collect(),
+        profiles: project.active_profiles.clone(),
+        variables: project.variables.set.clone(),
+        shell_variables: project.variables.from_shell.clone(),
+        home: project.environment.get("HOME").cloned(),
+    }
 }
 
 /// Reads the file of a secret or config.

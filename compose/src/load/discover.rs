@@ -1,6 +1,7 @@
 //! Finds the project's files and its environment: `-f`, `COMPOSE_FILE`, the default names, override files, `.env` and
 //! the `COMPOSE_*` variables.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use indexmap::IndexMap;
@@ -12,6 +13,7 @@ use super::options::{ConfigFile, LoadOptions};
 use super::paths::clean;
 use super::report::Report;
 use crate::diagnostic::LoadError;
+use crate::model::{Project, UsedVariables};
 
 /// The names of compose files, the preferred one first.
 const NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
@@ -117,6 +119,35 @@ fn parent(path: &Path) -> PathBuf {
     path.parent().map(Path::to_owned).unwrap_or_else(|| PathBuf::from("/"))
 }
 
+/// Returns the files that are read in place of `.env`.
+fn env_files(options: &LoadOptions) -> Vec<PathBuf> {
+    let mut named = options.env_files.clone();
+    if named.is_empty()
+        && let Some(list) = options.env.get("COMPOSE_ENV_FILES")
+    {
+        named = list.split(',').filter(|p| !p.is_empty()).map(PathBuf::from).collect();
+    }
+    named.iter().map(|path| clean(&options.current_directory.join(path))).collect()
+}
+
+/// Finds out where the variables with these names got their values.
+pub(super) fn used_variables(
+    options: &LoadOptions,
+    files: &dyn Files,
+    project: &Project,
+    mut names: BTreeSet<String>,
+) -> UsedVariables {
+    // It is set from the project's name.
+    names.remove("COMPOSE_PROJECT_NAME");
+    let without_shell = LoadOptions { env: BTreeMap::new(), env_files: env_files(options), ..options.clone() };
+    let mut ignored = Report::new(options.current_directory.clone());
+    let from_files = surroundings(&without_shell, &project.working_dir, files, &mut ignored);
+    let from_shell =
+        names.iter().filter(|name| project.environment.get(*name) != from_files.get(*name)).cloned().collect();
+    let (set, unset) = names.into_iter().partition(|name| project.environment.contains_key(name));
+    UsedVariables { env_files: without_shell.env_files, set, unset, from_shell }
+}
+
 /// Returns the process's environment, which overrides that of the `.env` files.
 fn surroundings(
     options: &LoadOptions,
@@ -126,15 +157,10 @@ fn surroundings(
 ) -> IndexMap<String, String> {
     let mut environment: IndexMap<String, String> = options.env.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
     let disabled = options.env.get("COMPOSE_DISABLE_ENV_FILE").is_some_and(|v| matches!(v.as_str(), "1" | "true"));
-    let mut named = options.env_files.clone();
-    if named.is_empty()
-        && let Some(list) = options.env.get("COMPOSE_ENV_FILES")
-    {
-        named = list.split(',').filter(|p| !p.is_empty()).map(PathBuf::from).collect();
-    }
+    let named = env_files(options);
     if !named.is_empty() {
         for path in named {
-            read_env(&clean(&options.current_directory.join(path)), files, &mut environment, report);
+            read_env(&path, files, &mut environment, report);
         }
     } else if !disabled {
         let path = directory.join(".env");

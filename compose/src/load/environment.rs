@@ -1,5 +1,7 @@
 //! Fills `environment` from `env_file` and the project's environment, and `labels` from `label_file`.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::Path as FsPath;
 
 use indexmap::IndexMap;
@@ -9,16 +11,19 @@ use super::files::Files;
 use super::node::{Entries, Mark, Node, Value};
 use super::report::Report;
 
+/// Returns the names of the variables that it looked up.
 pub(super) fn resolve(
     tree: &mut Node,
     environment: &IndexMap<String, String>,
     directory: &FsPath,
     files: &dyn Files,
     report: &mut Report,
-) {
+) -> BTreeSet<String> {
+    let used = RefCell::default();
+    let environment = Environment { variables: environment, used: &used };
     let mut resolver = Resolver { environment, directory, files, report };
     let Some(services) = tree.as_map_mut().and_then(|map| map.get_mut("services")).and_then(Node::as_map_mut) else {
-        return;
+        return BTreeSet::new();
     };
     for (name, service) in services.iter_mut() {
         let Some(service) = service.as_map_mut() else { continue };
@@ -48,10 +53,25 @@ pub(super) fn resolve(
             }
         }
     }
+    used.into_inner()
+}
+
+/// The project's variables, and the names of those that were asked for.
+#[derive(Clone, Copy)]
+struct Environment<'a> {
+    variables: &'a IndexMap<String, String>,
+    used: &'a RefCell<BTreeSet<String>>,
+}
+
+impl<'a> Environment<'a> {
+    fn get(self, name: &str) -> Option<&'a String> {
+        self.used.borrow_mut().insert(name.to_owned());
+        self.variables.get(name)
+    }
 }
 
 struct Resolver<'a> {
-    environment: &'a IndexMap<String, String>,
+    environment: Environment<'a>,
     directory: &'a FsPath,
     files: &'a dyn Files,
     report: &'a mut Report,

@@ -29,6 +29,7 @@ pub mod template;
 pub mod words;
 mod yaml;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use hoist_toolbox::json::{self, Document};
@@ -80,8 +81,8 @@ pub fn load(options: &LoadOptions) -> Result<Loaded, LoadError> {
 /// All errors in the files, each with its place.
 pub fn load_with(options: &LoadOptions, files: &dyn Files) -> Result<Loaded, LoadError> {
     let mut report = Report::new(options.current_directory.clone());
-    let mut merged = merged(options, files, &mut report)?;
-    let variables = std::mem::take(&mut merged.mentioned).into_values().collect();
+    let merged = merged(options, files, &mut report)?;
+    let variables = merged.mentioned.values().cloned().collect();
     let project = finish(options, files, merged, &mut report)?;
     Ok(Loaded { project, warnings: report.take_warnings(), files: report.files().to_vec(), variables })
 }
@@ -166,8 +167,9 @@ fn finish(
     report: &mut Report,
 ) -> Result<Project, LoadError> {
     schema::check(&merged.tree, schema::Strictness::Whole, report);
+    let mut used: BTreeSet<String> = merged.mentioned.into_keys().collect();
     if options.resolve_environment {
-        environment::resolve(&mut merged.tree, &merged.environment, &merged.working_dir, files, report);
+        used.extend(environment::resolve(&mut merged.tree, &merged.environment, &merged.working_dir, files, report));
     }
     formats::read(&mut merged.tree, report);
     if options.check_consistency {
@@ -203,6 +205,7 @@ fn finish(
     project.working_dir = merged.working_dir;
     project.compose_files = merged.compose_files;
     project.environment = merged.environment;
+    project.variables = discover::used_variables(options, files, &project, used);
     if options.normalize {
         normalize::normalize(&mut project);
     }

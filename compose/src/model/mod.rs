@@ -36,7 +36,7 @@ pub use graph::{CycleError, DependencyOrder};
 pub use mounts::{BindOptions, FileMount, ImageOptions, Mount, MountKind, TmpfsOptions, VolumeOptions};
 pub use network::{Ipam, IpamPool, Network, Port, ServiceNetwork};
 pub use print::to_yaml;
-pub use project::Project;
+pub use project::{Project, UsedVariables};
 pub use resources::{Config, Model, Secret, Volume};
 pub use scalar::{ByteSize, Duration, FileMode, ScalarError};
 pub use select::{Dependents, SelectError};

@@ -42,6 +42,9 @@ pub struct Project {
     /// anything.
     #[serde(skip)]
     pub environment: Map<String>,
+    /// Where the values of the variables that the files use came from.
+    #[serde(skip)]
+    pub variables: UsedVariables,
     /// The profiles that are active.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub active_profiles: Vec<String>,
@@ -53,6 +56,17 @@ pub struct Project {
     pub disabled_services: Map<Service>,
     #[serde(flatten)]
     pub extensions: Extensions,
+}
+
+/// The names of the variables that a project's files use.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UsedVariables {
+    /// The files that were read in place of `.env`, absolute.
+    pub env_files: Vec<PathBuf>,
+    pub set: Vec<String>,
+    pub unset: Vec<String>,
+    /// Those that would have another value, or none, without the process's environment.
+    pub from_shell: Vec<String>,
 }
 
 fn is_empty_path(path: &PathBuf) -> bool {

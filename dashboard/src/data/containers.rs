@@ -398,6 +398,8 @@ mod tests {
             devices: Vec::new(),
             signal: None,
             checkpoint_on_stop: false,
+            replaces: None,
+            rejected_on: Vec::new(),
         }
     }
 

@@ -69,7 +69,6 @@ pub fn state(service: &Service, tasks: &[Arc<Task>]) -> (Tone, String, String) {
         Lifecycle::Removed => return plain(Tone::Busy, "removing"),
         Lifecycle::Running => {}
     }
-    // A task that starts again and again counts as running, too.
     let current = || tasks.iter().filter(|task| task.desired <= TaskState::Running);
     if let Some((task, state)) = current().find_map(|task| match task_state(task) {
         (Tone::Bad, state) => Some((task, state)),

@@ -128,7 +128,11 @@ pub async fn nodes(With(app): With<App>, Extension(session): Extension<Arc<Sessi
             (NodeState::Unknown, _) => (Tone::Busy, "unknown"),
             (NodeState::Down | NodeState::Disconnected, _) => (Tone::Bad, "down"),
         };
-        let tasks = control.tasks_on(&node.id).iter().filter(|task| task.status.state == TaskState::Running).count();
+        let tasks = control
+            .tasks_on(&node.id)
+            .iter()
+            .filter(|task| task.status.displayed_state() == TaskState::Running)
+            .count();
         let machine = &node.description;
         let devices: Vec<String> =
             machine.devices.iter().map(|kind| format!("{} {}", kind.devices.len(), kind.name)).collect();

@@ -38,6 +38,20 @@ pub enum KeyError {
     File(#[from] std::io::Error),
 }
 
+/// Why a running node has ended for good.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    /// Skipping such a record would make this manager's tables differ from the others'.
+    #[error("{0}")]
+    Unreadable(String),
+    #[error(
+        "it lacks entries that this manager has acknowledged, as if the disk had been put back to an earlier state"
+    )]
+    Outdated,
+    #[error("the thread that runs raft panicked")]
+    Panicked,
+}
+
 /// Why raft did not start, or ended.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {

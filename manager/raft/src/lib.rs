@@ -17,6 +17,7 @@ mod disk;
 mod error;
 mod log;
 mod node;
+mod pace;
 mod raft_handle;
 mod reads;
 mod seal;
@@ -26,7 +27,7 @@ mod storage;
 mod transport;
 
 pub use disk::Disk;
-pub use error::{KeyError, LogError, StartError};
+pub use error::{Failure, KeyError, LogError, StartError};
 pub use log::Log;
 pub use node::{ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL};
 pub use raft::eraftpb as messages;

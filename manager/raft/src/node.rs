@@ -12,13 +12,17 @@ use hoist_store::{Change, ProposeError, Store, Tables, decode_changes, encode_ch
 use protobuf::Message as _;
 use raft::{
     GetEntriesContext, RawNode, StateRole,
-    eraftpb::{ConfChange, ConfChangeSingle, ConfChangeV2, ConfState, Entry, EntryType, HardState, Message, Snapshot},
+    eraftpb::{
+        ConfChange, ConfChangeSingle, ConfChangeV2, ConfState, Entry, EntryType, HardState, Message, MessageType,
+        Snapshot,
+    },
 };
 use tokio::sync::oneshot;
 
 use crate::{
     Begin, Config, Log, LogEnd, LogError, Member, Simulated, StartError, Status, Transport,
     log::{Position, Write},
+    pace::Pace,
     reads::Reads,
     slog_to_tracing,
 };
@@ -33,6 +37,7 @@ pub const ENTRIES_FOR_SLOW_FOLLOWERS: u64 = 100;
 const KEPT_IN_A_SIMULATION: u64 = 10;
 /// How many ticks a follower waits for a leader before it stands for election; at most twice as many.
 const ELECTION_TICKS: usize = 10;
+const HEARTBEAT_TICKS: usize = 2;
 /// A manager that has not been heard for this many ticks counts as unreachable.
 const UNHEARD_TICKS: u64 = 2 * ELECTION_TICKS as u64;
 /// The largest proposal, in bytes.
@@ -61,6 +66,7 @@ pub(crate) struct Node {
     heard: BTreeMap<u64, u64>,
     /// The tick at which this manager began to lead; `None` while it does not lead.
     led_since: Option<u64>,
+    pace: Pace,
 }
 
 impl Node {
@@ -86,7 +92,7 @@ impl Node {
         let config = raft::Config {
             id: log.identity.id,
             election_tick: ELECTION_TICKS,
-            heartbeat_tick: 2,
+            heartbeat_tick: HEARTBEAT_TICKS,
             applied,
             max_size_per_msg: 1 << 20,
             max_inflight_msgs: 256,
@@ -94,6 +100,7 @@ impl Node {
             pre_vote: true,
             ..raft::Config::default()
         };
+        let pace = Pace::new(log.hard.term);
         let raw = RawNode::new(&config, log, &slog_to_tracing::logger()).map_err(StartError::Raft)?;
         let mut node = Self {
             raw,
@@ -107,6 +114,7 @@ impl Node {
             ticks: 0,
             heard: BTreeMap::new(),
             led_since: None,
+            pace,
         };
         if node.is_sole_voter() {
             node.raw.campaign().map_err(StartError::Raft)?;
@@ -141,10 +149,25 @@ impl Node {
             let patience = fastrand::Rng::with_seed(simulated.seed ^ place).usize(ELECTION_TICKS..span);
             raft.set_randomized_election_timeout(patience);
         }
-        self.raw.tick();
+        let slowdown = self.pace.tick(self.raw.raft.term, self.raw.raft.leader_id != raft::INVALID_ID);
+        if self.ticks.is_multiple_of(slowdown) {
+            self.raw.tick();
+        }
+        if slowdown > 1 && self.ticks.is_multiple_of(HEARTBEAT_TICKS as u64) {
+            // Followers may have the usual timeout, so heartbeats keep their pace.
+            self.raw.ping();
+        }
         for question in self.reads.again(self.ticks) {
             self.raw.read_index(question);
         }
+    }
+
+    /// Returns whether the leader counts on entries that this manager has acknowledged and does not have. Raft would panic.
+    pub(crate) fn is_outdated_by(&self, message: &Message) -> bool {
+        let raft = &self.raw.raft;
+        message.get_msg_type() == MessageType::MsgHeartbeat
+            && message.term >= raft.term
+            && message.commit > raft.raft_log.last_index()
     }
 
     pub(crate) fn step(&mut self, message: Message) {

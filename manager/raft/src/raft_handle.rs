@@ -18,7 +18,7 @@ use raft::{
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::{
-    Disk, Member, StartError, Status, Transport,
+    Disk, Failure, Member, StartError, Status, Transport,
     node::{Node, Waiter},
 };
 
@@ -87,7 +87,7 @@ pub struct Raft {
     /// For a node that is driven by hand: notified when there is something to do.
     asked: Option<Arc<Notify>>,
     status: watch::Receiver<Status>,
-    failure: watch::Receiver<Option<String>>,
+    failure: watch::Receiver<Option<Failure>>,
     thread: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
 
@@ -157,9 +157,8 @@ impl Raft {
         self.status.clone()
     }
 
-    /// Waits until the node has ended because its log contains something that this program cannot read, and returns the
-    /// reason. Skipping it would make this manager's tables differ from the others'.
-    pub async fn failed(&self) -> String {
+    /// Waits until the node has ended for good, and returns the reason.
+    pub async fn failed(&self) -> Failure {
         let mut failure = self.failure.clone();
         let why = failure.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
         match why {
@@ -249,11 +248,14 @@ struct Driver {
     node: Option<Node>,
     report: watch::Sender<Status>,
     /// Why it has ended for good, if it has.
-    failing: watch::Sender<Option<String>>,
+    failing: watch::Sender<Option<Failure>>,
 }
 
 impl Drop for Driver {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.failing.send_replace(Some(Failure::Panicked));
+        }
         if let Some(node) = &mut self.node {
             node.fail_waiting(&ProposeError::Stopped);
         }
@@ -394,7 +396,7 @@ impl Driver {
             Request::Stop => {}
             Request::Propose { base, changes, waiter } => {
                 if let Some(why) = self.failing.borrow().clone() {
-                    let _ = waiter.send(Err(ProposeError::Storage(why)));
+                    let _ = waiter.send(Err(ProposeError::Storage(why.to_string())));
                     return;
                 }
                 if self.node.is_none()
@@ -410,7 +412,15 @@ impl Driver {
             Request::Step(message) => {
                 // A follower gets no proposals, so a message from a peer is what opens the log again.
                 self.reopen();
-                self.with_node(|node| node.step(*message));
+                match &mut self.node {
+                    // A manager that has set its log aside has a new id, and the leader still sends to the old one.
+                    Some(node) if message.to != node.status().id => {}
+                    Some(node) if node.is_outdated_by(&message) => {
+                        drop(self.failing.send_replace(Some(Failure::Outdated)))
+                    }
+                    Some(node) => node.step(*message),
+                    None => {}
+                }
             }
             Request::ChangeMembership { change, waiter } => match &mut self.node {
                 Some(node) => node.change_membership(change, waiter),
@@ -452,7 +462,7 @@ impl Driver {
         }
         if matches!(err, StartError::Decode(_)) {
             // It would fail the same way when opened again.
-            self.failing.send_replace(Some(text));
+            self.failing.send_replace(Some(Failure::Unreadable(text)));
         }
     }
 }

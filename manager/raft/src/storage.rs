@@ -67,6 +67,10 @@ impl Storage for Log {
         if self.snapshot.index < request_index {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
-        self.read_snapshot().map_err(|err| StorageError::Other(Box::new(err)).into())
+        // Raft panics on any other error. It asks again with the next heartbeat.
+        self.read_snapshot().map_err(|error| {
+            tracing::error!("cannot read the snapshot for another manager: {}", hoist_toolbox::chain(&error));
+            StorageError::SnapshotTemporarilyUnavailable.into()
+        })
     }
 }

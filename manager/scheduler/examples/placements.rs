@@ -77,6 +77,8 @@ fn task(service: &ServiceId, spread: bool) -> Task {
         devices: Vec::new(),
         signal: None,
         checkpoint_on_stop: false,
+        replaces: None,
+        rejected_on: Vec::new(),
     }
 }
 

@@ -57,6 +57,8 @@ fn task(service: &ServiceId) -> Task {
         devices: Vec::new(),
         signal: None,
         checkpoint_on_stop: false,
+        replaces: None,
+        rejected_on: Vec::new(),
     }
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct Agent {
     pub(crate) node: NodeId,
     pub(crate) clock: Arc<WrongClock>,
     pub(crate) on: Cell<bool>,
-    containers: Arc<Containers>,
+    pub(crate) containers: Arc<Containers>,
     session: Arc<Session>,
     calls: RefCell<Option<UnboundedReceiver<Call>>>,
 }

@@ -16,7 +16,7 @@ use hoist_proto::{
 use hoist_store::{Record, Tables};
 use tokio::time::{Instant, sleep};
 
-use crate::{client::KEY, containers::Made, machine::Machine, world::World};
+use crate::{client::KEY, containers::Made, data, machine::Machine, world::World};
 
 /// How long a slot may run twice on nodes that have their assignments: containers take a while to stop.
 const BOUND: Duration = Duration::from_secs(10);
@@ -34,11 +34,15 @@ pub(crate) struct Watch {
     /// The last write that was checked on each manager.
     seen: BTreeMap<usize, u64>,
     leaders: BTreeMap<u64, usize>,
+    data: data::Rules,
 }
 
 impl Watch {
     pub(crate) fn look(&mut self, world: &World) {
         self.slots(world);
+        if let Err(wrong) = self.data.check(world) {
+            world.fail(wrong);
+        }
         for machine in &world.machines {
             let Some(reached) = machine.reached() else { continue };
             let status = reached.leadership.status();
@@ -85,7 +89,7 @@ impl Watch {
     }
 }
 
-fn key_of(task: &Task) -> String {
+pub(crate) fn key_of(task: &Task) -> String {
     task.spec.container.labels.get(KEY).cloned().unwrap_or_default()
 }
 
@@ -256,6 +260,11 @@ fn runs(world: &World, tables: &Tables) -> Result<(), String> {
                 return Err(format!("{} slot {} runs without an address", slot.0, slot.1));
             }
         }
+    }
+    let reported = tables.tasks().iter().filter(|task| task.status.serves());
+    let reported: BTreeSet<_> = reported.map(|task| (key_of(task), task.slot, task.spec_hash.to_string())).collect();
+    if let Some((key, slot, _)) = reported.symmetric_difference(&found).next() {
+        return Err(format!("{key} slot {slot} is not in the state that the managers report"));
     }
     if let Some((key, slot, _)) = found.difference(&expected).next() {
         return Err(format!("{key} slot {slot} runs, and should not"));

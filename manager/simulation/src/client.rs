@@ -1,6 +1,11 @@
 //! The clients: their requests, the responses, and what must hold because of them.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
 
 use hoist_manager::control::{ControlError, RegistryAuthFrom, ServiceChange};
 use hoist_proto::{
@@ -15,6 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     containers::ENDS_AFTER,
+    data,
     linear::{Action, Operation},
     machine::{Machine, Reached},
     membership::as_leader,
@@ -36,6 +42,8 @@ pub(crate) struct Known {
     /// Whether a service of this name exists; `None` when a response did not arrive.
     pub(crate) services: BTreeMap<String, Option<bool>>,
     pub(crate) jobs: Vec<JobId>,
+    /// The agents that may have been drained.
+    pub(crate) drained: BTreeSet<usize>,
     next: u64,
 }
 
@@ -151,7 +159,7 @@ fn number(data: &[u8]) -> u64 {
 }
 
 /// Returns a container with this key.
-fn container(key: &str, ends_after: Option<u64>) -> ContainerSpec {
+pub(crate) fn container(key: &str, ends_after: Option<u64>) -> ContainerSpec {
     let mut container = ContainerSpec { image: "worker".into(), ..ContainerSpec::default() };
     container.labels.insert(KEY.into(), key.to_owned());
     if let Some(millis) = ends_after {
@@ -160,7 +168,7 @@ fn container(key: &str, ends_after: Option<u64>) -> ContainerSpec {
     container
 }
 
-fn service(name: &str, replicas: u32, with_device: bool) -> ServiceSpec {
+pub(crate) fn service(name: &str, replicas: u32, with_device: bool) -> ServiceSpec {
     let mut spec = ServiceSpec {
         name: name.to_owned(),
         mode: ServiceMode::Replicated { replicas },
@@ -191,6 +199,9 @@ pub(crate) async fn of_services(world: Rc<World>, host: Host) {
             // All of them are made available again in the end.
             let agent = world.agents[world.chance.below(world.agents.len())].clone();
             let availability = *world.chance.one(&[Availability::Active, Availability::Active, Availability::Drain]);
+            if availability == Availability::Drain {
+                world.known.borrow_mut().drained.insert(agent.number);
+            }
             let _ = ask(&world, host, machine, async |manager| set(&manager, &agent.node, availability).await).await;
         } else if there.len() < 2 || (what < 4 && there.len() < 6) {
             let name = format!("service{}", world.next_value());
@@ -270,13 +281,12 @@ pub(crate) async fn of_jobs(world: Rc<World>, host: Host) {
             each.devices.insert("gpu".into(), 1);
         }
         let millis = world.chance.below(4_000) as u64;
-        let spec = JobSpec {
-            name: name.clone(),
-            container: container(&name, Some(millis)),
-            tasks: 1 + world.chance.below(2) as u32,
-            each,
-            ..JobSpec::default()
-        };
+        let (mut container, tasks) = (container(&name, Some(millis)), 1 + world.chance.below(2) as u32);
+        container.labels.insert(data::TASKS.into(), tasks.to_string());
+        if world.chance.is(200) && data::exists(&world) {
+            container.mounts.push(data::local_volume());
+        }
+        let spec = JobSpec { name: name.clone(), container, tasks, each, ..JobSpec::default() };
         let request = JobRequest { spec, ..JobRequest::default() };
         let caller = Caller { user: format!("user{}", world.chance.below(3)), ..Caller::default() };
         let submitted =

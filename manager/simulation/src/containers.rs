@@ -1,7 +1,7 @@
 //! Containers without processes: what the real agent finds on a simulated machine.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -11,7 +11,8 @@ use hoist_agent::{
     Machine,
     task::{self, Container, NotPrepared, NotStarted, Order, Seen},
 };
-use hoist_proto::spec::{NodeDescription, Task, TaskCheckpoint, TaskState, TaskStatus};
+use hoist_proto::spec::{Mount, NodeDescription, Task, TaskCheckpoint, TaskState, TaskStatus};
+use hoist_proto::wire::Inventory;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -36,6 +37,12 @@ struct Inside {
     chance: fastrand::Rng,
     made: BTreeMap<String, Made>,
     saved: Option<Vec<u8>>,
+    /// The named volumes that were created on this machine's own disk.
+    volumes: BTreeSet<String>,
+    /// The tasks whose containers have completed here.
+    completed: Vec<Task>,
+    /// The tasks whose running containers were stopped here.
+    stopped: Vec<Task>,
     /// Counts the starts of the agent's program.
     life: u64,
 }
@@ -54,6 +61,8 @@ enum State {
     Created,
     Runs(Instant),
     Ended(i32),
+    /// Its machine lost power.
+    Interrupted,
 }
 
 impl Made {
@@ -66,7 +75,18 @@ impl Made {
 impl Containers {
     pub(crate) fn new(description: NodeDescription, seed: u64) -> Self {
         let chance = fastrand::Rng::with_seed(seed);
-        Self { description, inside: Mutex::new(Inside { chance, made: BTreeMap::new(), saved: None, life: 0 }) }
+        Self {
+            description,
+            inside: Mutex::new(Inside {
+                chance,
+                made: BTreeMap::new(),
+                saved: None,
+                volumes: BTreeSet::new(),
+                completed: Vec::new(),
+                stopped: Vec::new(),
+                life: 0,
+            }),
+        }
     }
 
     fn inside(&self) -> MutexGuard<'_, Inside> {
@@ -75,6 +95,20 @@ impl Containers {
 
     pub(crate) fn running(&self) -> Vec<Made> {
         self.inside().made.values().filter(|made| matches!(made.state, State::Runs(_))).cloned().collect()
+    }
+
+    pub(crate) fn volumes(&self) -> BTreeSet<String> {
+        self.inside().volumes.clone()
+    }
+
+    /// Returns the tasks that have completed since the last call.
+    pub(crate) fn take_completed(&self) -> Vec<Task> {
+        std::mem::take(&mut self.inside().completed)
+    }
+
+    /// Returns the tasks that were stopped since the last call.
+    pub(crate) fn take_stopped(&self) -> Vec<Task> {
+        std::mem::take(&mut self.inside().stopped)
     }
 
     pub(crate) fn life(&self) -> u64 {
@@ -88,19 +122,19 @@ impl Containers {
     /// Ends all containers, as a power failure does.
     pub(crate) fn end_all(&self) {
         for made in self.inside().made.values_mut().filter(|made| matches!(made.state, State::Runs(_))) {
-            made.end(KILLED);
+            made.state = State::Interrupted;
         }
     }
-
     /// Ends containers whose time has come, and some others.
     pub(crate) fn step(&self) {
         let mut inside = self.inside();
-        let Inside { made, chance, .. } = &mut *inside;
+        let Inside { made, chance, completed, .. } = &mut *inside;
         for made in made.values_mut() {
             let State::Runs(since) = made.state else { continue };
             match made.task.spec.container.labels.get(ENDS_AFTER) {
                 Some(millis) if since.elapsed() >= Duration::from_millis(millis.parse().unwrap_or_default()) => {
                     made.end(0);
+                    completed.push(made.task.clone());
                 }
                 None if chance.u32(0..1000) < ENDS_PERMILLE => made.end(1),
                 _ => {}
@@ -153,6 +187,7 @@ impl task::Containers for Life {
         let mut inside = self.after(400).await;
         order.check()?;
         let task = order.task;
+        inside.volumes.extend(task.spec.container.mounts.iter().filter_map(Mount::local_volume).map(str::to_owned));
         let is_same = |made: &Made| made.task.name == task.name && made.task.spec_hash == task.spec_hash;
         if let Some((id, made)) = inside.made.iter().find(|(_, made)| is_same(made)) {
             return Ok(container(id, made));
@@ -179,15 +214,22 @@ impl task::Containers for Life {
 
     async fn look(&self, id: &str, before: &TaskStatus) -> Option<Seen> {
         let state = self.after(2).await.made.get(id)?.state;
-        let mut status = TaskStatus { container_id: Some(id.to_owned()), ..before.clone() };
+        let mut status = TaskStatus {
+            container_id: Some(id.to_owned()),
+            interrupted: matches!(state, State::Interrupted),
+            ..before.clone()
+        };
         let mut exit_code = None;
         match state {
             State::Created => {}
-            State::Runs(_) => status.state = TaskState::Running,
+            State::Runs(_) => (status.state, status.exit_code) = (TaskState::Running, None),
             State::Ended(code) => {
                 exit_code = Some(code);
                 status.exit_code = exit_code;
                 status.state = if code == 0 { TaskState::Complete } else { TaskState::Failed };
+            }
+            State::Interrupted => {
+                (status.state, status.exit_code, exit_code) = (TaskState::Failed, Some(KILLED), Some(KILLED))
             }
         }
         let is_up = matches!(state, State::Runs(_));
@@ -199,10 +241,13 @@ impl task::Containers for Life {
     }
 
     async fn stop(&self, id: &str, _: &Task) -> Result<(), String> {
-        if let Some(made) = self.after(500).await.made.get_mut(id)
+        let mut inside = self.after(500).await;
+        let Inside { made, stopped, .. } = &mut *inside;
+        if let Some(made) = made.get_mut(id)
             && matches!(made.state, State::Runs(_))
         {
             made.end(KILLED);
+            stopped.push(made.task.clone());
         }
         Ok(())
     }
@@ -225,6 +270,14 @@ impl task::Containers for Life {
 impl Machine for Life {
     async fn describe(&self) -> NodeDescription {
         self.containers.description.clone()
+    }
+
+    async fn inventory(&self) -> Option<Inventory> {
+        Some(Inventory { volumes: self.after(5).await.volumes.iter().cloned().collect(), routes: Vec::new() })
+    }
+
+    async fn wait_for_inventory(&self) {
+        sleep(Duration::from_secs(5)).await;
     }
 
     async fn load(&self) -> io::Result<Option<Vec<u8>>> {

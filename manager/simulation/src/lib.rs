@@ -9,7 +9,7 @@
 //! one by one; sometimes most of them are destroyed, and the cluster is recovered from what the others have.
 //!
 //! These hold at every moment: there is one leader per term, no address and no device is assigned twice, and nothing
-//! runs twice on nodes that have their assignments. These hold in the end: reads and writes were linearizable
+//! runs twice on nodes that have their assignments; `data` adds the rules for jobs and volumes. These hold in the end: reads and writes were linearizable
 //! ([`linear`]), all managers have the same tables, what was acknowledged is there, all jobs have ended, exactly what
 //! should run is running, and exactly the managers that should have a vote do.
 #![forbid(unsafe_code)]
@@ -21,6 +21,7 @@ mod client;
 mod clock;
 mod connection;
 mod containers;
+mod data;
 mod faults;
 mod leader_loss;
 pub mod linear;

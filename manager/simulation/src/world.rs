@@ -24,7 +24,7 @@ use crate::{
     chance::Chance,
     check,
     client::{self, Known},
-    faults, linear,
+    data, faults, linear,
     machine::Machine,
     membership,
     network::{Host, Network},
@@ -199,6 +199,9 @@ impl World {
 
     async fn run_through(self: &Rc<Self>, setup: &Setup) -> Result<(), String> {
         self.found().await?;
+        let first = self.machines[0].reached().ok_or("the first manager does not run")?;
+        data::create(&first.control).await.map_err(|error| error.to_string())?;
+        drop(first);
         if setup.disks_lie {
             self.machines.iter().for_each(|machine| machine.disk.borrow().forget());
         }

@@ -3,26 +3,31 @@
 //!
 //! A new task waits here until its networks and volumes exist and it has an address on each network that spans nodes.
 //! The loop follows the store, so that the cost of a pass depends on what has changed. An address is free again when
-//! its task has ended, and is reused as late as possible.
+//! its task has ended, and is reused as late as possible, except by a stopped container that starts again.
 
 mod addresses;
 mod memory;
 mod names;
 mod nodes;
+mod stopped;
 
 use hoist_proto::{
     id::{NetworkId, TaskId},
-    spec::{Attachment, ClusterNetwork, EndpointMode, Lifecycle, NetworkAddresses, Service, Task, TaskState},
+    spec::{
+        Attachment, ClusterNetwork, EndpointMode, Lifecycle, NetworkAddresses, NetworkAttachment, Service, Task,
+        TaskState,
+    },
 };
-use hoist_store::{Store, StoreError, Tables, Tx, Wake};
+use hoist_store::{Index, Store, StoreError, Tables, Tx, Wake};
 use tokio_util::sync::CancellationToken;
 
 use memory::Memory;
+use stopped::Stopped;
 
 use crate::{
     networks::{self, is_cluster, mesh},
     sweep::Sweep,
-    tasks::is_new,
+    tasks::{holds_addresses, is_lost, is_new},
 };
 
 /// The most tasks in one transaction: more might not fit into one entry of the log.
@@ -81,8 +86,9 @@ async fn give(store: &Store, memory: &mut Memory, sweep: &mut Sweep) -> Result<(
                 let nth = tasks.iter().nth(BATCH).cloned();
                 memory.tasks = nth.map(|nth| tasks.split_off(&nth)).unwrap_or_default();
             }
+            let mut stopped = Stopped::default();
             for id in tasks {
-                task(tx, memory, &id)?;
+                task(tx, memory, &mut stopped, &id)?;
             }
             sweep.end(tx);
             Ok(())
@@ -179,21 +185,22 @@ fn virtual_networks(tables: &Tables, service: &Service) -> Vec<NetworkId> {
     spec.task.networks.iter().filter(spans).cloned().collect()
 }
 
-fn task(tx: &mut Tx<'_>, memory: &mut Memory, id: &TaskId) -> Result<(), StoreError> {
+fn task(tx: &mut Tx<'_>, memory: &mut Memory, stopped: &mut Stopped, id: &TaskId) -> Result<(), StoreError> {
     let now = tx.now();
     let Some(task) = tx.tasks().get(id).filter(|task| is_new(task)).cloned() else { return Ok(()) };
-    let given = match missing(tx, memory, &task) {
-        Some(missing) => Err(missing),
-        None => task_addresses(tx, memory, &task),
+    let (given, is_error) = match missing(tx, memory, &task) {
+        Some(missing) => (Err(missing), false),
+        None => (task_addresses(tx, memory, &task, stopped.predecessor(tx, &task).as_deref()), true),
     };
+    let error = given.as_ref().err().filter(|_| is_error && !is_address_coming(tx, &task)).cloned();
     if let Err(missing) = &given {
         memory.waiting.insert(id.clone());
-        if task.status.message == *missing {
+        if task.status.message == *missing && task.status.error == error {
             return Ok(());
         }
     }
     tx.modify::<Task>(id, |task| {
-        task.status.at = now;
+        (task.status.at, task.status.error) = (now, error);
         match given {
             Err(missing) => task.status.message = missing.into(),
             Ok(addresses) => {
@@ -205,12 +212,28 @@ fn task(tx: &mut Tx<'_>, memory: &mut Memory, id: &TaskId) -> Result<(), StoreEr
     })
 }
 
-/// Takes all of a task's addresses, or none.
-fn task_addresses(tables: &Tables, memory: &mut Memory, task: &Task) -> Result<Vec<NetworkAddresses>, String> {
+/// Whether a task that is stopping is about to release an address on one of this task's networks.
+fn is_address_coming(tables: &Tables, task: &Task) -> bool {
+    let mut others = task.spec.networks.iter().flat_map(|network| tables.tasks().by(Index::Network, network.as_str()));
+    others.any(|other| other.desired > TaskState::Running && holds_addresses(other) && !is_lost(tables, other))
+}
+
+/// Takes all of a task's addresses, or none; those of its `stopped` predecessor if they are still free.
+fn task_addresses(
+    tables: &Tables,
+    memory: &mut Memory,
+    task: &Task,
+    stopped: Option<&Task>,
+) -> Result<Vec<NetworkAddresses>, String> {
+    let take = |memory: &mut Memory, network: &NetworkId, wanted: Option<&NetworkAttachment>| {
+        let before = stopped.and_then(|stopped| stopped::addresses_of(stopped, network));
+        let again = before.and_then(|before| memory.take(network, task.id.as_str(), Some(&before)).ok());
+        again.map_or_else(|| memory.take(network, task.id.as_str(), wanted), Ok)
+    };
     let mut given: Vec<NetworkAddresses> = Vec::new();
     let service = tables.services().get(&task.service);
     if let Some(mesh) = service.and_then(|service| service.mesh.as_ref()) {
-        let addresses = memory.take(&mesh.network, task.id.as_str(), None);
+        let addresses = take(memory, &mesh.network, None);
         let addresses = addresses.map_err(|why| format!("waits for an address on the routing mesh: {why}"))?;
         given.push(NetworkAddresses { network: mesh.network.clone(), addresses, names: Vec::new() });
     }
@@ -218,7 +241,7 @@ fn task_addresses(tables: &Tables, memory: &mut Memory, task: &Task) -> Result<V
         let network = tables.networks().get(id).filter(|network| network.allocation.is_some());
         let Some(network) = network.filter(|network| network.spans_nodes()) else { continue };
         let wanted = task.spec.container.networks.get(position);
-        match memory.take(id, task.id.as_str(), wanted) {
+        match take(memory, id, wanted) {
             Ok(addresses) => {
                 let names = names::of_task(tables, task, position, id);
                 given.push(NetworkAddresses { network: id.clone(), addresses, names });

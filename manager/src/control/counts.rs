@@ -6,6 +6,7 @@ use hoist_proto::spec::{JobState, NodeState, TaskState};
 use hoist_store::Commits;
 
 use super::Control;
+use crate::tasks::displayed;
 
 /// Counts of the cluster's records.
 #[derive(Debug, Clone, Default)]
@@ -33,7 +34,9 @@ impl Control {
                 ..Census::default()
             };
             tables.nodes().iter().for_each(|node| *census.nodes.entry(node.status.state).or_default() += 1);
-            tables.tasks().iter().for_each(|task| *census.tasks.entry(task.status.state).or_default() += 1);
+            for task in tables.tasks().iter() {
+                *census.tasks.entry(displayed(tables, task).status.displayed_state()).or_default() += 1;
+            }
             tables.jobs().iter().for_each(|job| *census.jobs.entry(job.status.state).or_default() += 1);
             census
         })

@@ -326,6 +326,10 @@ impl Control {
                     protocol_version::require(tx, Protocol::RUN_AS, "unprivileged: true")
                         .map_err(ControlError::Precondition)?;
                 }
+                if spec.node_grace_seconds.is_some() {
+                    protocol_version::require(tx, Protocol::NODE_GRACE, "node_grace_seconds")
+                        .map_err(ControlError::Precondition)?;
+                }
                 for (given, what) in [(spec.max_array, "max_array"), (spec.max_tasks, "max_tasks")] {
                     if given.is_some() {
                         protocol_version::require(tx, Protocol::QUEUE_SIZES, what)

@@ -1,13 +1,22 @@
 //! Queries and changes of nodes.
 
+use std::time::Duration;
+
 use hoist_proto::{
     id::NodeId,
-    spec::{Attachment, Node, NodeSpec, NodeState, Role, Task},
+    spec::{ActiveTask, Attachment, Node, NodeSpec, NodeState, Role, Task},
 };
 use hoist_store::{Index, Tables, Wake};
 
 use super::{Control, ControlError};
-use crate::{networks::mesh, protocol_version, tasks::give_up};
+use crate::{
+    networks::mesh,
+    placement::why_bound,
+    protocol_version,
+    tasks::{displayed, give_up, may_be_running},
+};
+
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Control {
     /// All nodes.
@@ -46,7 +55,36 @@ impl Control {
 
     /// The tasks of a node.
     pub fn tasks_on(&self, node: &NodeId) -> Vec<Task> {
-        self.inner.store.view(|tables| tables.tasks_on(node).map(|task| (**task).clone()).collect())
+        self.inner
+            .store
+            .view(|tables| tables.tasks_on(node).map(|task| Task::clone(&displayed(tables, task))).collect())
+    }
+
+    /// Returns the tasks that have not stopped on a node, each with the reason why it cannot move, if there is one.
+    ///
+    /// # Errors
+    /// When no node or several nodes match.
+    pub fn active_tasks(&self, name: &str) -> Result<Vec<ActiveTask>, ControlError> {
+        self.inner.store.view(|tables| {
+            let node = find(tables, name)?;
+            let tasks = tables.tasks_on(&node.id).filter(|task| may_be_running(tables, task));
+            Ok(tasks.map(|task| ActiveTask { name: task.name.clone(), cannot_move: why_bound(tables, task) }).collect())
+        })
+    }
+
+    /// Waits until a node that was demoted has left the managers, or this takes too long.
+    #[hoist_toolbox::boxed]
+    pub async fn wait_for_demotion(&self, name: &str) {
+        let is_leaving = |tables: &Tables| {
+            find(tables, name).is_ok_and(|node| node.spec.role == Role::Worker && node.raft.is_some())
+        };
+        let (mut leaving, mut watch) = self.inner.store.watch(is_leaving);
+        let left = async {
+            while leaving && !matches!(watch.next().await, Wake::Closed) {
+                leaving = self.inner.store.view(is_leaving);
+            }
+        };
+        let _ = tokio::time::timeout(DEMOTION_TIMEOUT, self.inner.cancel.run_until_cancelled(left)).await;
     }
 
     /// Changes a node's settings. `version` is the one that the caller has read.
@@ -84,6 +122,7 @@ impl Control {
     /// When it is a manager, or is ready and `force` is not set.
     #[hoist_toolbox::boxed]
     pub async fn remove_node(&self, name: &str, force: bool) -> Result<(), ControlError> {
+        self.wait_for_demotion(name).await;
         self.inner
             .store
             .update(|tx| {
@@ -97,7 +136,7 @@ impl Control {
                 if node.status.state == NodeState::Ready && !force {
                     return Err(ControlError::Precondition(format!("node {id} is not down and can't be removed")));
                 }
-                give_up(tx, id, "its node was removed")?;
+                give_up(tx, id, "its node was removed", |_, _| true)?;
                 let by_hand = tx.attachments().by(Index::Node, id.as_str()).map(|one| one.id.clone());
                 for attachment in by_hand.collect::<Vec<_>>() {
                     tx.remove::<Attachment>(&attachment)?;
@@ -117,7 +156,13 @@ fn find(tables: &Tables, name: &str) -> Result<Node, ControlError> {
     let mut named = tables.nodes().by(Index::Name, name);
     match (named.next(), named.next()) {
         (Some(node), None) => return Ok((**node).clone()),
-        (Some(_), Some(_)) => return Err(ControlError::Conflict(format!("several nodes are named {name}"))),
+        (Some(_), Some(_)) => {
+            let ids: Vec<&str> = tables.nodes().by(Index::Name, name).map(|node| node.id.as_str()).collect();
+            return Err(ControlError::Conflict(format!(
+                "several nodes are named {name}: use one of their ids, {}",
+                ids.join(" or ")
+            )));
+        }
         (None, _) => {}
     }
     if name.is_empty() {

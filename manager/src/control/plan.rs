@@ -13,8 +13,8 @@ use hoist_convert::{Desired, pre_start};
 use hoist_proto::{
     id::{ConfigId, NodeId, SecretId, ServiceId, TaskId},
     spec::{
-        ClusterNetwork, ClusterVolume, Config, Plan, PlanAction, PlanStep, ResourceKind, Secret, Service, Task,
-        TaskState, UpOptions,
+        ClusterNetwork, ClusterVolume, Config, Plan, PlanAction, PlanStep, ProjectInputs, ResourceKind, Secret,
+        Service, Task, TaskState, UpOptions,
     },
 };
 use hoist_store::{Index, StoreError, Tables, Tx};
@@ -56,6 +56,8 @@ pub(crate) struct Known {
     /// The node that received the request; `own_paths` are the paths that exist only on its disks.
     pub(crate) asked: Option<NodeId>,
     pub(crate) own_paths: Vec<String>,
+    /// What the client read the compose files with.
+    pub(crate) inputs: Option<ProjectInputs>,
     /// External networks and volumes that this node does not have; `None` if that could not be determined.
     pub(crate) missing: Option<BTreeSet<(ResourceKind, String)>>,
 }

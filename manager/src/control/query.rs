@@ -13,6 +13,7 @@ use hoist_store::{Index, Tables, Wake};
 use tokio::sync::mpsc;
 
 use super::{Control, ControlError, EventStream, watch::task_event};
+use crate::tasks::displayed;
 
 impl Control {
     /// Returns a summary of every project, by name.
@@ -46,7 +47,8 @@ impl Control {
             if services.is_empty() && networks.is_empty() && volumes.is_empty() {
                 return Err(ControlError::NoSuchProject(name.to_owned()));
             }
-            let mut tasks: Vec<Task> = tables.tasks().by(Index::Project, name).map(|task| told(task)).collect();
+            let mut tasks: Vec<Task> =
+                tables.tasks().by(Index::Project, name).map(|task| told(&displayed(tables, task))).collect();
             tasks.sort_by(|a, b| {
                 (&a.service_name, a.slot, a.meta.created).cmp(&(&b.service_name, b.slot, b.meta.created))
             });
@@ -75,7 +77,7 @@ impl Control {
         self.inner.store.view(|tables| {
             let mut found = tables.tasks().iter().filter(|task| task.id.as_str().starts_with(id));
             match (found.next(), found.next()) {
-                (Some(task), None) if !id.is_empty() => Ok(told(task)),
+                (Some(task), None) if !id.is_empty() => Ok(told(&displayed(tables, task))),
                 (Some(_), Some(_)) => Err(ControlError::Conflict(format!("several tasks begin with {id}"))),
                 _ => Err(ControlError::NoSuchTask(id.to_owned())),
             }
@@ -131,7 +133,7 @@ fn summary(tables: &Tables, name: &str) -> ProjectSummary {
         summary.config_files.clone_from(&origin.config_files);
     }
     // Only the newest task of each container counts.
-    let mut containers: BTreeMap<&str, &Task> = BTreeMap::new();
+    let mut containers: BTreeMap<&str, &Arc<Task>> = BTreeMap::new();
     for task in tables.tasks().by(Index::Project, name) {
         let newest = containers.entry(&task.name).or_insert(task);
         if (task.meta.created, task.meta.version) > (newest.meta.created, newest.meta.version) {
@@ -139,7 +141,7 @@ fn summary(tables: &Tables, name: &str) -> ProjectSummary {
         }
     }
     for task in containers.values() {
-        *summary.states.entry(word(task).to_owned()).or_default() += 1;
+        *summary.states.entry(word(&displayed(tables, task)).to_owned()).or_default() += 1;
     }
     summary
 }
@@ -147,6 +149,7 @@ fn summary(tables: &Tables, name: &str) -> ProjectSummary {
 /// Returns the container's state in Docker's terms.
 fn word(task: &Task) -> &'static str {
     match task.status.state {
+        TaskState::Running if task.status.is_restarting() => "restarting",
         TaskState::Running if task.status.health == Health::Unhealthy => "unhealthy",
         TaskState::Running => "running",
         state if state < TaskState::Running => "created",

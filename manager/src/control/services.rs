@@ -2,6 +2,7 @@
 
 mod check;
 mod resolve;
+mod rollback;
 
 use std::sync::Arc;
 
@@ -15,9 +16,9 @@ use hoist_store::{Kind, StoreError, Tables, Tx};
 use super::{Control, ControlError, devices, limits};
 use crate::{
     hash::spec_hash,
-    marks::MANUAL_ROLLBACK,
     networks::mesh,
     placement::{Homes, rebalance},
+    tasks::displayed,
 };
 
 pub(super) use check::check_name;
@@ -53,12 +54,12 @@ impl Control {
 
     /// Returns all tasks.
     pub fn tasks(&self) -> Vec<Arc<Task>> {
-        self.inner.store.view(|tables| tables.tasks().iter().cloned().collect())
+        self.inner.store.view(|tables| tables.tasks().iter().map(|task| displayed(tables, task)).collect())
     }
 
     /// Returns the tasks of a service.
     pub fn tasks_of(&self, service: &ServiceId) -> Vec<Arc<Task>> {
-        self.inner.store.view(|tables| tables.tasks_of(service).cloned().collect())
+        self.inner.store.view(|tables| tables.tasks_of(service).map(|task| displayed(tables, task)).collect())
     }
 
     /// Returns the id of a node, found by its id, its host name, or the beginning of its id.
@@ -121,6 +122,7 @@ impl Control {
         change: ServiceChange,
         auth: RegistryAuthFrom,
     ) -> Result<(), ControlError> {
+        let image = if change == ServiceChange::Back { self.find_previous_image(id).await? } else { None };
         self.inner
             .store
             .update(|tx| {
@@ -139,7 +141,7 @@ impl Control {
                         limits::check_tasks(tx, std::iter::once(&*spec))?;
                         changed(tx, &there, *spec, auth)?
                     }
-                    ServiceChange::Back => rolled_back(tx, &there)?,
+                    ServiceChange::Back => rollback::rolled_back(tx, &there, image)?,
                 };
                 mesh::check(tx, id, &changed.spec).map_err(ControlError::Refused)?;
                 put(tx, changed)
@@ -284,23 +286,6 @@ pub(super) fn changed(
         started: tx.now(),
         completed: None,
         message: "update in progress".into(),
-    });
-    Ok(service)
-}
-
-fn rolled_back(tx: &Tx<'_>, there: &Service) -> Result<Service, ControlError> {
-    let previous = there.previous.as_ref().ok_or_else(|| {
-        ControlError::Refused(format!("service {} does not have a previous spec to roll back to", there.spec.name))
-    })?;
-    let mut service = there.clone();
-    service.previous = Some(Box::new(there.spec.clone()));
-    service.spec = (**previous).clone();
-    service.spec_hash = spec_hash(&service.spec);
-    service.update = Some(UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        started: tx.now(),
-        completed: None,
-        message: MANUAL_ROLLBACK.into(),
     });
     Ok(service)
 }

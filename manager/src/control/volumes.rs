@@ -1,10 +1,22 @@
-//! Volumes that users remove by hand on a node.
+//! Where the volumes of the cluster are.
 
 use hoist_proto::{id::NodeId, spec::ClusterVolume};
 
 use super::{Control, ControlError};
 
 impl Control {
+    /// Returns the names of the volumes that a node had when it last reported them.
+    pub fn volumes_on(&self, node: &NodeId) -> Vec<String> {
+        self.inner.store.view(|tables| {
+            tables
+                .volumes()
+                .iter()
+                .filter(|volume| volume.nodes.contains(node))
+                .map(|volume| volume.spec.name.clone())
+                .collect()
+        })
+    }
+
     /// Forgets that these volumes are on a node, so that tasks no longer have to run there.
     ///
     /// # Errors
@@ -20,11 +32,8 @@ impl Control {
             .update(|tx| {
                 let found: Vec<_> = tx.volumes().iter().filter(|volume| is_there(volume)).cloned().collect();
                 for volume in found {
-                    if volume.noted && volume.nodes.len() == 1 {
-                        tx.remove::<ClusterVolume>(&volume.id)?;
-                    } else {
-                        tx.modify::<ClusterVolume>(&volume.id, |volume| volume.nodes.retain(|other| other != node))?;
-                    }
+                    // The orchestrator removes a record that nothing needs any longer.
+                    tx.modify::<ClusterVolume>(&volume.id, |volume| volume.nodes.retain(|other| other != node))?;
                 }
                 Ok(())
             })

@@ -27,7 +27,7 @@ use crate::ProgressEvent;
 
 pub(crate) use label::label;
 use order::StartOrder;
-pub(crate) use outcome::{Outcome, all_gone, all_stopped, all_up, is_stuck};
+pub(crate) use outcome::{Outcome, all_gone, all_stopped, all_up, is_stuck, out_of_reach};
 
 /// Each check reads all services of a request. The next one waits this many times as long as it took, so that following
 /// a large project costs little compared with starting it.
@@ -158,7 +158,7 @@ impl Watcher {
             (None, _) => true,
         };
         if let ProjectEvent::Resource { resource, state, .. } = &event.event
-            && (state == "Removed" || state == "Error")
+            && matches!(state.as_str(), "Removed" | "Kept" | "Error")
         {
             self.removed.insert(resource.clone());
         }
@@ -278,7 +278,7 @@ pub(crate) fn task_event(task: &Task) -> ProjectEvent {
 fn trouble(task: &Task) -> Option<String> {
     let status = &task.status;
     match status.exit_code {
-        Some(code) if status.state == TaskState::Running && task.desired == TaskState::Running => {
+        Some(code) if status.is_restarting() && task.desired == TaskState::Running && status.error.is_none() => {
             Some(format!("exited ({code}), restart {}", status.restart_count))
         }
         // A task that is being stopped no longer reports why it failed earlier.

@@ -168,6 +168,8 @@ fn gone(id: &TaskId) -> assignment_change::Item {
         devices: Vec::new(),
         signal: None,
         checkpoint_on_stop: false,
+        replaces: None,
+        rejected_on: Vec::new(),
     })
 }
 

@@ -11,6 +11,7 @@ use hoist_store::Tables;
 
 /// One of them is enough; the others are there in case it fails.
 const MOST: usize = 4;
+const MOST_AFTER_REJECTION: usize = 16;
 
 /// Returns nodes that run the same image, and the one that had it when the service was created, but never the node that
 /// asks.
@@ -23,11 +24,14 @@ pub(super) fn of(tables: &Tables, task: &TaskId, asks: &NodeId) -> Vec<ManagerAd
     };
     // Usually the tasks of one service share an image. The list is rotated, so that not every node asks the first one.
     let mut nodes: Vec<NodeId> = tables.tasks_of(&task.service).filter(same).filter_map(|t| t.node.clone()).collect();
-    if !nodes.is_empty() {
-        let by = task.id.as_str().bytes().map(usize::from).sum::<usize>() % nodes.len();
-        nodes.rotate_left(by);
-    }
+    rotate(&mut nodes, &task.id);
     nodes.extend(task.spec.image.as_ref().map(|image| image.node.clone()));
+    if !task.rejected_on.is_empty() {
+        // Those nodes may be the reason for the rejection. Any other may have the image, and each attempt asks different ones.
+        let mut all: Vec<NodeId> = tables.nodes().iter().map(|node| node.id.clone()).collect();
+        rotate(&mut all, &task.id);
+        nodes.extend(all);
+    }
     let mut seen = BTreeSet::new();
     let reachable = |id: &NodeId| {
         let node = tables.get::<Node>(id)?;
@@ -35,5 +39,10 @@ pub(super) fn of(tables: &Tables, task: &TaskId, asks: &NodeId) -> Vec<ManagerAd
         up.then(|| ManagerAddress { node_id: id.to_string(), address: node.address.clone(), ..Default::default() })
     };
     let others = nodes.iter().filter(|id| *id != asks && seen.insert((*id).clone()));
-    others.filter_map(reachable).take(MOST).collect()
+    others.filter_map(reachable).take(if task.rejected_on.is_empty() { MOST } else { MOST_AFTER_REJECTION }).collect()
+}
+
+fn rotate(nodes: &mut [NodeId], task: &TaskId) {
+    let by = task.as_str().bytes().map(usize::from).sum::<usize>();
+    nodes.rotate_left(by.checked_rem(nodes.len()).unwrap_or(0));
 }

@@ -8,6 +8,7 @@ mod attach;
 mod holders;
 pub(crate) mod orphans;
 mod probe;
+mod registration;
 mod router;
 mod session;
 mod session_message;
@@ -25,13 +26,15 @@ use std::{
 use futures_util::{Stream, StreamExt};
 use hoist_proto::{
     id::{NodeId, SessionId},
-    spec::{NodeDescription, ProjectEvent},
+    spec::ProjectEvent,
     wire::{
         AssignmentsMessage, AssignmentsRequest, AttachRequest, AttachResponse, ConfirmAssignmentsRequest,
         ConfirmAssignmentsResponse, DetachRequest, DetachResponse, FindImageRequest, FindImageResponse,
-        FindNetworkRequest, FindNetworkResponse, HeartbeatRequest, HeartbeatResponse, KeepAttachmentsRequest,
-        KeepAttachmentsResponse, ProgressReport, ProgressSummary, SessionMessage, SessionRequest,
-        UpdateTaskStatusRequest, UpdateTaskStatusResponse, WaitForWithdrawalRequest, WaitForWithdrawalResponse,
+        FindNetworkRequest, FindNetworkResponse, FindVolumeRequest, FindVolumeResponse, HeartbeatRequest,
+        HeartbeatResponse, KeepAttachmentsRequest, KeepAttachmentsResponse, ListInUseRequest, ListInUseResponse,
+        ProgressReport, ProgressSummary, ReportInventoryRequest, ReportInventoryResponse, SessionMessage,
+        SessionRequest, UpdateTaskStatusRequest, UpdateTaskStatusResponse, WaitForWithdrawalRequest,
+        WaitForWithdrawalResponse,
         dispatcher_server::{self, DispatcherServer},
     },
 };
@@ -41,7 +44,10 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::{Progress, ProgressEvent, caller, device_use::Uses, leader::Leadership};
+use crate::{
+    Progress, ProgressEvent, caller, device_use::Uses, leader::Leadership, placement::inventory, tasks::node_name,
+};
+use registration::Registration;
 use session::Session;
 
 /// A node that misses this many heartbeats is down.
@@ -201,9 +207,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let node: NodeId =
             request.get_ref().node_id.parse().map_err(|err| Status::invalid_argument(format!("{err}")))?;
         self.must_be(&request, &node)?;
-        let description: NodeDescription = json::from_slice(&request.get_ref().description)
-            .map_err(|err| Status::invalid_argument(format!("malformed description of the node: {err}")))?;
-        let (id, closed) = self.open_session(&node, description).await?;
+        let (id, closed) = self.open_session(&node, Registration::decode(request.into_inner())?).await?;
         let dispatcher = self.clone();
         Ok(Response::new(Box::pin(async_stream::stream! {
             // Dropping the stream, when the agent goes away, ends the session.
@@ -329,6 +333,28 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let task = request.get_ref().task_id.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
         let nodes = self.inner.store.view(|tables| holders::of(tables, &task, &node));
         Ok(Response::new(FindImageResponse { nodes }))
+    }
+
+    async fn report_inventory(&self, request: Request<ReportInventoryRequest>) -> Answer<ReportInventoryResponse> {
+        let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
+        let found =
+            request.into_inner().inventory.ok_or_else(|| Status::invalid_argument("the inventory is missing"))?;
+        self.inner.store.update(|tx| registration::write_inventory(tx, &node, found)).await.map_err(unavailable)?;
+        Ok(Response::new(ReportInventoryResponse {}))
+    }
+
+    async fn find_volume(&self, request: Request<FindVolumeRequest>) -> Answer<FindVolumeResponse> {
+        let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
+        let nodes = self.inner.store.view(|tables| {
+            let others = inventory::holders(tables, &request.get_ref().name).filter(|other| **other != node);
+            others.map(|other| node_name(tables, other)).collect()
+        });
+        Ok(Response::new(FindVolumeResponse { nodes }))
+    }
+
+    async fn list_in_use(&self, request: Request<ListInUseRequest>) -> Answer<ListInUseResponse> {
+        self.session_of(&request, &request.get_ref().session_id)?;
+        Ok(Response::new(ListInUseResponse { in_use: json(&self.inner.store.view(inventory::in_use)) }))
     }
 
     async fn progress(&self, request: Request<Streaming<ProgressReport>>) -> Answer<ProgressSummary> {

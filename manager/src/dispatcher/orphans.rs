@@ -4,19 +4,19 @@ use std::{collections::BTreeMap, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
-    spec::{Node, NodeState},
+    spec::{Node, NodeState, Task, TaskState},
 };
 use hoist_store::{Store, StoreError, Tables};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::tasks::give_up;
+use crate::tasks::{give_up, is_exclusive};
 
 /// How long a node may be gone before its addresses, ports and devices are given to others.
 const PATIENCE: Duration = Duration::from_secs(24 * 3600);
 const LOOK: Duration = Duration::from_secs(60);
 
-/// Gives up the tasks of nodes that have been down for a day while this manager led; runs until cancelled. It uses a
+/// Gives up the replaced tasks of nodes that have been down for a day while this manager led; runs until cancelled. It uses a
 /// monotonic clock, which nobody can set.
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
     let mut down: BTreeMap<NodeId, Instant> = BTreeMap::new();
@@ -37,7 +37,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
         }
         let for_good = |tables: &Tables| {
             let late = down.iter().filter(|(_, since)| now - **since >= PATIENCE).map(|(id, _)| id);
-            late.filter(|id| tables.tasks_on(id).any(|task| !task.status.state.is_final())).cloned().collect::<Vec<_>>()
+            late.filter(|id| tables.tasks_on(id).any(|task| is_dispensable(tables, task))).cloned().collect::<Vec<_>>()
         };
         if store.view(for_good).is_empty() {
             continue;
@@ -46,13 +46,18 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
             .update(|tx| {
                 for node in for_good(tx) {
                     tracing::warn!(%node, "a node has been down for a day: giving up its tasks");
-                    give_up(tx, &node, "its node has been gone for too long")?;
+                    give_up(tx, &node, "its node has been gone for too long", is_dispensable)?;
                 }
                 Ok(())
             })
             .await;
         crate::retry::wait_for_log(outcome, "orphans' loop").await?;
     }
+}
+
+/// A task that is still wanted, or that others must wait for, stays until its node returns or is removed.
+fn is_dispensable(tables: &Tables, task: &Task) -> bool {
+    !task.status.state.is_final() && task.desired > TaskState::Running && !is_exclusive(tables, task)
 }
 
 #[cfg(test)]

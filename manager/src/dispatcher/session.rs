@@ -7,13 +7,18 @@ use hoist_proto::{
     id::{NodeId, SessionId},
     protocol::Protocol,
     spec::{Node, NodeDescription, NodeState},
+    wire::{EXPELLED_DUPLICATE, EXPELLED_REMOVED},
 };
 use hoist_store::{StoreError, Tables};
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::{Callers, Dispatcher, SOON, probe, unavailable};
+use super::{
+    Callers, Dispatcher, SOON, probe,
+    registration::{Registration, expel},
+    unavailable,
+};
 use crate::protocol_version::{self, Spoken};
 
 /// An agent that has registered.
@@ -24,6 +29,10 @@ pub(crate) struct Session {
     /// When the node has missed a heartbeat; `None` once that has been recorded.
     pub(crate) late: Option<Instant>,
     closed: CancellationToken,
+    /// The start of the agent that has the session.
+    instance: String,
+    /// Another instance that has asked for the node's session, and this one's deadline at that time.
+    rival: Option<(String, Instant)>,
 }
 
 /// Returns another node that has announced the same tunnel key. With one key for two nodes, encrypted traffic would
@@ -65,7 +74,7 @@ impl Drop for Guard {
     }
 }
 
-fn set_down(node: &mut Node, now: Timestamp, why: &str) {
+pub(super) fn set_down(node: &mut Node, now: Timestamp, why: &str) {
     tracing::warn!(node = %node.id, "{why}");
     node.status.state = NodeState::Down;
     node.status.message = why.to_owned();
@@ -78,25 +87,31 @@ impl Dispatcher {
     pub(crate) async fn open_session(
         &self,
         node: &NodeId,
-        description: NodeDescription,
+        mut registration: Registration,
     ) -> Result<(SessionId, CancellationToken), Status> {
+        self.refuse_duplicate(node, &registration)?;
+        // A former id that is still connected belongs to the machine of which this one is a copy.
+        registration.former_ids.retain(|former| {
+            !self.sessions().values().any(|session| session.node == *former && !session.closed.is_cancelled())
+        });
+        let instance = registration.instance.clone();
         let store = &self.inner.store;
         let leader = store.spoken();
         let written = store
             .update(|tx| {
-                if let Some(other) = whose_key(tx, node, &description) {
+                if let Some(other) = whose_key(tx, node, &registration.description) {
                     return Ok(Err(Refusal::Key(other)));
                 }
                 let now = tx.now();
-                if let Some(why) = cannot_speak(tx, node, &description, leader) {
+                if let Some(why) = cannot_speak(tx, node, &registration.description, leader) {
                     // Also show the reason to users who look at the node.
                     if tx.get::<Node>(node).is_some_and(|node| node.status.message != why) {
                         tx.modify::<Node>(node, |node| node.status.message.clone_from(&why))?;
                     }
                     return Ok(Err(Refusal::Protocol(why)));
                 }
+                registration.write(tx, node)?;
                 tx.modify::<Node>(node, |node| {
-                    node.description = description;
                     node.status.state = NodeState::Ready;
                     node.status.message = String::new();
                     node.status.since = now;
@@ -118,7 +133,16 @@ impl Dispatcher {
                 return Err(Status::permission_denied(why));
             }
             Err(StoreError::NotFound { .. }) => {
-                return Err(Status::permission_denied(format!("node {node} is not in this cluster")));
+                // The node stops its tasks at this answer, so it must not come from a leader that was deposed.
+                if !self.inner.leadership.caught_up().await || store.view(|tables| tables.nodes().get(node).is_some()) {
+                    return Err(Status::unavailable("this manager's state is out of date"));
+                }
+                return Err(expel(
+                    EXPELLED_REMOVED,
+                    format!(
+                        "node {node} is not in this cluster: it was removed, and its tasks are stopped; run \"hoist swarm leave --force\" before it joins again"
+                    ),
+                ));
             }
             Err(error) => return Err(unavailable(error)),
         }
@@ -134,10 +158,48 @@ impl Dispatcher {
             });
             let now = Instant::now();
             let (deadline, late) = (now + self.bound(), Some(now + self.late_after()));
-            sessions.insert(id.clone(), Session { node: node.clone(), deadline, late, closed: closed.clone() });
+            sessions.insert(
+                id.clone(),
+                Session { node: node.clone(), deadline, late, closed: closed.clone(), instance, rival: None },
+            );
         }
         self.inner.changed.notify_one();
         Ok((id, closed))
+    }
+
+    /// Refuses an agent while another one has the node's session and is alive.
+    ///
+    /// After a quick reboot, the old session only looks alive. So the newcomer is asked to wait, and is expelled only if the
+    /// other one has called since.
+    fn refuse_duplicate(&self, node: &NodeId, registration: &Registration) -> Result<(), Status> {
+        // Longer than a call of the old agent could have been under way.
+        let proof = self.call_every() * 2;
+        let mut sessions = self.sessions();
+        let is_other = |session: &&mut Session| {
+            session.node == *node
+                && session.instance != registration.instance
+                && !session.closed.is_cancelled()
+                && session.late.is_some_and(|late| late > Instant::now())
+        };
+        let Some(session) = sessions.values_mut().find(is_other).filter(|_| !registration.instance.is_empty()) else {
+            return Ok(());
+        };
+        let (_, deadline) = session
+            .rival
+            .take()
+            .filter(|(rival, _)| *rival == registration.instance)
+            .unwrap_or_else(|| (String::new(), session.deadline));
+        session.rival = Some((registration.instance.clone(), deadline));
+        if session.deadline < deadline + proof {
+            return Err(Status::unavailable("the node's previous session has not ended yet"));
+        }
+        tracing::warn!(%node, address = ?registration.address, "refused a second machine with the id of this node");
+        Err(expel(
+            EXPELLED_DUPLICATE,
+            format!(
+                "another machine is already connected as node {node}: this one has a copy of its data root; run \"hoist swarm leave --force\" here, and join again"
+            ),
+        ))
     }
 
     /// Has a node that calls marked as ready, whatever its record says: it may have been marked as down at the very

@@ -32,6 +32,7 @@ pub(crate) fn of(tables: &Tables, node: &NodeId, session: &SessionId) -> Session
         managers: peers::managers(tables),
         roots: pki.map(ca::bundle).unwrap_or_default(),
         renew,
+        autolock: tables.cluster().is_some_and(|cluster| cluster.spec.autolock),
         cluster_id: tables.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(),
     }
 }

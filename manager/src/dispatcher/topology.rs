@@ -67,7 +67,7 @@ impl Stale {
 
 /// Returns what may differ from what was sent, by network.
 pub(super) fn stale<'a>(
-    tables: &Tables,
+    tables: &'a Tables,
     mesh: Option<&NetworkId>,
     events: impl Iterator<Item = &'a Event>,
 ) -> BTreeMap<NetworkId, Stale> {
@@ -77,9 +77,17 @@ pub(super) fn stale<'a>(
             all.entry(given.network.clone()).or_default().tasks.insert(task.id.clone());
         }
     };
+    // Services in which another task may have to stand in for one on a silent node, or no longer.
+    let mut affected: BTreeSet<&ServiceId> = BTreeSet::new();
     for event in events {
         if let Some((before, after)) = event.of::<Task>() {
             before.into_iter().chain(after).for_each(|task| note_task(&mut all, task));
+            let serves = |task: Option<&Arc<Task>>| {
+                task.is_some_and(|task| task.status.serves() && task.desired <= TaskState::Running)
+            };
+            if serves(before) != serves(after) {
+                affected.extend(after.or(before).map(|task| &task.service));
+            }
         } else if let Some((before, after)) = event.of::<Attachment>() {
             for attachment in before.into_iter().chain(after) {
                 all.entry(attachment.network.clone()).or_default().attachments.insert(attachment.id.clone());
@@ -111,6 +119,7 @@ pub(super) fn stale<'a>(
             }
             let Some(node) = after.or(before) else { continue };
             tables.tasks_on(&node.id).for_each(|task| note_task(&mut all, task));
+            affected.extend(tables.tasks_on(&node.id).map(|task| &task.service));
             for attachment in tables.attachments().by(Index::Node, node.id.as_str()) {
                 all.entry(attachment.network.clone()).or_default().attachments.insert(attachment.id.clone());
             }
@@ -118,6 +127,11 @@ pub(super) fn stale<'a>(
                 all.entry(mesh.clone()).or_default().nodes.insert(node.id.clone());
             }
         }
+    }
+    if !affected.is_empty() {
+        let silent = tables.nodes().iter().filter(|node| node.status.state == NodeState::Down || node.status.late);
+        let tasks = silent.flat_map(|node| tables.tasks_on(&node.id));
+        tasks.filter(|task| affected.contains(&task.service)).for_each(|task| note_task(&mut all, task));
     }
     all
 }
@@ -225,6 +239,8 @@ fn by_hand(tables: &Tables, attachment: &Attachment) -> Option<NetworkMember> {
         service: None,
         via: None,
         serving: node.status.state != NodeState::Down,
+        starting: false,
+        lost: false,
     })
 }
 
@@ -242,6 +258,8 @@ fn node_member(tables: &Tables, node: &Node, network: &NetworkId) -> Option<Netw
         service: None,
         via: Some(address),
         serving: false,
+        starting: false,
+        lost: false,
     })
 }
 
@@ -329,6 +347,10 @@ fn member(tables: &Tables, task: &Task, network: &NetworkId) -> Option<NetworkMe
     let behind = service.filter(|service| virtual_service(service, network).is_some());
     let status = &task.status;
     let runs = status.state == TaskState::Running;
+    let is_down = node.status.state == NodeState::Down;
+    // A silent node may only have lost the managers. Its task gets requests as long as no other can take them.
+    let is_offered =
+        task.desired <= TaskState::Running && !((is_down || node.status.late) && is_served_elsewhere(tables, task));
     let mut names = Vec::new();
     if runs && !mesh {
         names.push(task.name.clone());
@@ -344,11 +366,9 @@ fn member(tables: &Tables, task: &Task, network: &NetworkId) -> Option<NetworkMe
         names,
         service: behind.map(|service| service.id.clone()),
         via: node.mesh_address.filter(|_| mesh),
-        serving: status.serves()
-            && task.desired <= TaskState::Running
-            // A node that is down may come back with its tasks still running; until then no requests are sent there.
-            && node.status.state != NodeState::Down
-            && !(node.status.late && is_served_elsewhere(tables, task)),
+        serving: status.serves() && is_offered,
+        starting: status.is_coming_up() && is_offered,
+        lost: is_down && !is_offered,
     })
 }
 

@@ -92,7 +92,7 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), R
             Some(_) => {}
         }
     }
-    match give_processors(&mut view, spec, user) {
+    match give_processors(tx, &mut view, spec, user) {
         None => Ok(()),
         Some(never) => {
             let nearest = never.nearest.map(|nearest| format!("; the most that could be had: {nearest}"));
@@ -107,15 +107,15 @@ const FIRST_MOMENT: std::time::Duration = std::time::Duration::from_secs(1);
 /// Assigns one processor per task to a job that asks for none, so that a long array does not start all at once. Jobs
 /// with devices are already limited by these, and their data loaders need more than one processor. Where no node has
 /// enough processors, tasks share them. Returns why the job can never run, if that is so.
-fn give_processors(view: &mut View, spec: &mut JobSpec, user: &str) -> Option<Never> {
+fn give_processors(tables: &Tables, view: &mut View, spec: &mut JobSpec, user: &str) -> Option<Never> {
     const PROCESSOR: u64 = 1_000_000_000;
     const LEAST: u64 = PROCESSOR / 64;
     let bounded = spec.each.nano_cpus > 0 || spec.layout == JobLayout::WholeNodes;
     if bounded || !spec.each.all_requests().is_empty() {
-        return view.never(spec, user);
+        return view.never(tables, spec, user);
     }
     // If it does not fit without processors, it does not fit with them either.
-    if let Some(never) = view.never(spec, user) {
+    if let Some(never) = view.never(tables, spec, user) {
         return Some(never);
     }
     // Each step of a script has one.
@@ -123,7 +123,7 @@ fn give_processors(view: &mut View, spec: &mut JobSpec, user: &str) -> Option<Ne
     let mut each = PROCESSOR.saturating_mul(u64::from(steps));
     while each >= LEAST {
         spec.each.nano_cpus = each;
-        view.never(spec, user)?;
+        view.never(tables, spec, user)?;
         each /= 2;
     }
     spec.each.nano_cpus = 0;

@@ -70,7 +70,7 @@ impl<'a> Others<'a> {
             if let Some(array) = job.array.filter(|_| by_index.contains(&job.number)) {
                 others.indices.insert((job.number, array.index), this);
             }
-            if any_singleton && !state.is_final() {
+            if any_singleton && super::is_active(tables, job) {
                 let first = others.open.entry((&job.spec.name, &job.user)).or_insert(job.number);
                 *first = job.number.min(*first);
             }

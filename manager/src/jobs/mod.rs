@@ -11,6 +11,7 @@
 //! - `cron` computes schedules.
 
 mod account;
+mod attempts;
 mod check;
 mod checkpoint;
 mod cron;
@@ -23,6 +24,7 @@ mod submit;
 mod view;
 
 pub(crate) use account::usage_of;
+pub(crate) use attempts::is_active;
 pub(crate) use check::{check, check_priority, check_rules};
 pub(crate) use checkpoint::{checkpoint_name, made, tell};
 pub(crate) use cron::read_schedule;

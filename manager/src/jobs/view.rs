@@ -11,7 +11,7 @@ use hoist_proto::{
     protocol::Protocol,
     spec::{
         AssignedDevice, Availability, Constraint, DeviceRequest, Job, JobLayout, JobSpec, JobState, Node, NodeState,
-        PartitionSpec, Queue, QueueSpec, Task,
+        PartitionSpec, Queue, QueueSpec, Task, VolumePolicy,
     },
 };
 use hoist_queue::{
@@ -23,9 +23,12 @@ use hoist_store::Tables;
 
 use super::{
     account::usage_of,
+    attempts,
     depend::{Depends, Others},
     machines::{Machines, Wants},
 };
+use crate::placement::inventory::{DataNodes, data_nodes};
+use crate::tasks::{node_name, unreachable_hint};
 
 /// Returns the partition of all nodes, which is used if no partitions are configured.
 fn default_partition() -> PartitionSpec {
@@ -37,8 +40,8 @@ pub(crate) fn millis(at: Timestamp) -> Millis {
     u64::try_from(at.as_millisecond()).unwrap_or(0)
 }
 
-/// What jobs demand of a node: constraints, and whether it must be able to run them as people without root.
-type Demand = (Vec<String>, bool);
+/// What jobs demand of a node: constraints, whether it must be able to run them for users without root, and their data.
+type Demand = (Vec<String>, bool, Option<DataNodes>);
 
 /// The input of a pass, with the ids that lead back to the tables.
 pub(crate) struct View {
@@ -133,8 +136,21 @@ impl View {
     }
 
     /// Returns why a job like this can never start, no matter which jobs end.
-    pub(crate) fn never(&mut self, spec: &JobSpec, user: &str) -> Option<Never> {
-        let shape = match self.shape(spec) {
+    pub(crate) fn never(&mut self, tables: &Tables, spec: &JobSpec, user: &str) -> Option<Never> {
+        let data = data_nodes(tables, spec);
+        let never = self.never_with(spec, data.clone(), user)?;
+        let Some(data) = data.filter(|_| self.never_with(spec, None, user).is_none()) else { return Some(never) };
+        let reason = format!(
+            "{}, where it cannot run: {}; to start elsewhere with an empty volume, add the label {}=anywhere",
+            describe_data(tables, &data),
+            never.reason,
+            VolumePolicy::LABEL
+        );
+        Some(Never { reason, nearest: None })
+    }
+
+    fn never_with(&mut self, spec: &JobSpec, data: Option<DataNodes>, user: &str) -> Option<Never> {
+        let shape = match self.shape(spec, data) {
             Ok(shape) => shape,
             Err(reason) => return Some(Never { reason, nearest: None }),
         };
@@ -163,7 +179,7 @@ impl View {
         })
     }
 
-    fn shape(&mut self, spec: &JobSpec) -> Result<usize, String> {
+    fn shape(&mut self, spec: &JobSpec, data: Option<DataNodes>) -> Result<usize, String> {
         let wants = self.wants.of(&spec.each)?;
         let plain = |request: &&DeviceRequest| request.options.is_empty() && request.device_ids.is_empty();
         let none = wants.iter().filter(|want| self.machines.none(**want)).filter_map(|want| self.wants.request(*want));
@@ -174,14 +190,17 @@ impl View {
         let partition = self.partition(spec.partition.as_deref())?;
         let nodes = &self.nodes;
         let confined = spec.container.run_as.is_some();
-        let eligible = self.eligible.entry((spec.constraints.clone(), confined)).or_insert_with(|| {
+        let eligible = self.eligible.entry((spec.constraints.clone(), confined, data.clone())).or_insert_with(|| {
             let is_old = |node: &Arc<Node>| node.description.protocol < Protocol::RUN_AS;
-            if spec.constraints.is_empty() && !(confined && nodes.iter().any(is_old)) {
+            if spec.constraints.is_empty() && data.is_none() && !(confined && nodes.iter().any(is_old)) {
                 return None;
             }
             let mut members = members(nodes, &spec.constraints);
             if confined {
                 members.iter_mut().zip(nodes).for_each(|(member, node)| *member &= !is_old(node));
+            }
+            if let Some(data) = &data {
+                members.iter_mut().zip(nodes).for_each(|(member, node)| *member &= data.nodes.contains(&node.id));
             }
             Some(Arc::new(members))
         });
@@ -224,7 +243,8 @@ impl View {
     fn jobs(&mut self, tables: &Tables, open: &[&Arc<Job>]) {
         let others = Others::of(tables);
         // All jobs of an array share one spec, so there are fewer of these than jobs.
-        let mut of_spec: HashMap<*const JobSpec, Result<usize, String>> = HashMap::new();
+        let mut of_spec = HashMap::new();
+        let unconfirmed = attempts::unconfirmed(tables);
         for job in open {
             let label = job.label();
             self.jobs.insert(label.clone(), job.id.clone());
@@ -232,7 +252,13 @@ impl View {
             let array = job.array.filter(|array| array.at_once > 0);
             let array = array.map(|array| Array { of: job.number.to_string(), at_once: array.at_once });
             let limit = job.spec.time_limit.map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
-            let shape = of_spec.entry(Arc::as_ptr(&job.spec)).or_insert_with(|| self.shape(&job.spec)).clone();
+            let (shape, without_data) = of_spec
+                .entry(Arc::as_ptr(&job.spec))
+                .or_insert_with(|| {
+                    let data = data_nodes(tables, &job.spec);
+                    (self.shape(&job.spec, data.clone()), data.and_then(|data| wait_for_data(tables, &data)))
+                })
+                .clone();
             let priority = job.spec.priority;
             if job.status.state == JobState::Running {
                 let Ok(shape) = shape else { continue };
@@ -246,7 +272,15 @@ impl View {
             }
             let blocked = match &shape {
                 Err(why) => Some(why.clone()),
-                Ok(_) => self.blocked(job, &others),
+                Ok(_) => self.blocked(job, &others).or(without_data).or_else(|| {
+                    let node = unconfirmed.get(job.id.as_str())?;
+                    Some(match tables.nodes().get(node).is_some_and(|node| node.status.state == NodeState::Down) {
+                        true => {
+                            format!("its previous attempt may still be running on {}", unreachable_hint(tables, node))
+                        }
+                        false => "its previous attempt is being stopped".to_owned(),
+                    })
+                }),
             };
             let submitted = millis(job.meta.created);
             // If no node has the job's kind of device any longer, the job is blocked, and its shape does not matter.
@@ -313,6 +347,20 @@ impl View {
         }
         on.into_values().collect()
     }
+}
+
+fn describe_data(tables: &Tables, data: &DataNodes) -> String {
+    let nodes: Vec<String> = data.nodes.iter().map(|node| node_name(tables, node)).collect();
+    let place = if nodes.is_empty() { "different nodes".to_owned() } else { format!("node {}", nodes.join(", ")) };
+    format!("the data of volume {} is on {place}", data.volumes.join(", "))
+}
+
+/// Returns why a job waits if none of the nodes that have its data takes jobs.
+fn wait_for_data(tables: &Tables, data: &DataNodes) -> Option<String> {
+    let mut nodes = data.nodes.iter().filter_map(|id| tables.nodes().get(id));
+    let is_usable =
+        nodes.any(|node| node.status.state == NodeState::Ready && node.spec.availability == Availability::Active);
+    (!is_usable).then(|| format!("{}, which is not available", describe_data(tables, data)))
 }
 
 fn partition(spec: &PartitionSpec) -> Partition {

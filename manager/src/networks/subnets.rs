@@ -82,12 +82,18 @@ pub(crate) fn plan(
                     // others.
                     size = size.min(16);
                 }
-                let parts = bases.iter().filter_map(|base| base.subnets(size.max(base.prefix_len())).ok()).flatten();
-                let free = |subnet: &IpNet| !taken.iter().any(|(other, _)| overlap(*subnet, *other));
-                let subnet = match mesh {
-                    true => parts.take(1 << 16).filter(free).last(),
-                    false => parts.take(1 << 20).find(free),
+                let choose = |avoided: &[IpNet]| {
+                    let parts =
+                        bases.iter().filter_map(|base| base.subnets(size.max(base.prefix_len())).ok()).flatten();
+                    let others = || taken.iter().map(|(other, _)| other).chain(avoided);
+                    let free = |subnet: &IpNet| !others().any(|other| overlap(*subnet, *other));
+                    match mesh {
+                        true => parts.take(1 << 16).filter(free).last(),
+                        false => parts.take(1 << 20).find(free),
+                    }
                 };
+                // A VPN may route all private ranges, so a route is avoided only if something else is left.
+                let subnet = choose(&routes(tables, &bases)).or_else(|| choose(&[]));
                 let subnet =
                     subnet.ok_or_else(|| format!("the cluster's address pools have no {family} subnet left"))?;
                 complete(IpamPool::default(), subnet)?
@@ -115,6 +121,13 @@ fn taken(tables: &Tables, of: Option<&ClusterNetwork>) -> Vec<(IpNet, String)> {
         }
     }
     all
+}
+
+/// Returns the destinations of the nodes' own routes, except for those that cover a whole pool.
+fn routes(tables: &Tables, pools: &[IpNet]) -> Vec<IpNet> {
+    let all =
+        tables.nodes().iter().flat_map(|node| &node.description.routes).filter_map(|text| text.parse::<IpNet>().ok());
+    IpNet::aggregate(&all.filter(|route| !pools.iter().all(|pool| route.contains(pool))).collect())
 }
 
 fn overlap(a: IpNet, b: IpNet) -> bool {

@@ -3,11 +3,11 @@
 use hoist_proto::spec::{Service, Task, TaskState};
 
 use super::{
-    Step,
     decide::{Context, displaced},
     slot::{self, Slot},
+    successor::{create, restart},
 };
-use crate::tasks::{Verdict, later, new_task, verdict};
+use crate::tasks::is_unreachable;
 
 /// Runs `total` slots until each has completed once, at most `concurrent` at a time (0 means all).
 pub(crate) fn replicated(context: &mut Context<'_>, service: &Service, concurrent: u32, total: u32) {
@@ -23,9 +23,14 @@ pub(crate) fn global(context: &mut Context<'_>, service: &Service) {
 
 fn run(context: &mut Context<'_>, service: &Service, slots: Vec<Slot>, concurrent: u32) {
     let tables = context.tables;
+    // A task on a node that is down keeps its slot: it may be running, or may have completed.
+    let live = |slot: &Slot| {
+        let away = slot.tasks.iter().filter(|task| task.desired <= TaskState::Running && is_unreachable(tables, task));
+        slot.live(tables, service).chain(away).cloned().collect::<Vec<_>>()
+    };
     let running = slots
         .iter()
-        .flat_map(|slot| slot.live(tables, service))
+        .flat_map(live)
         .filter(|task| !task.status.state.is_final() && task.spec_hash == service.spec_hash)
         .count();
     let mut room = match concurrent {
@@ -37,10 +42,13 @@ fn run(context: &mut Context<'_>, service: &Service, slots: Vec<Slot>, concurren
             remove_all(context, &slot.tasks, "the job needs fewer completions");
             continue;
         }
-        let Some(task) = slot.live(tables, service).next_back().cloned() else {
+        if slot.is_on_lost_node(tables) {
+            continue;
+        }
+        let Some(task) = live(&slot).pop() else {
             if room > 0 && slot.leaving(tables).is_none() {
                 room -= 1;
-                create(context, service, &slot, None, "the job's slot has not run yet");
+                create(context, service, &slot, "the job's slot has not run yet");
             }
             continue;
         };
@@ -50,23 +58,19 @@ fn run(context: &mut Context<'_>, service: &Service, slots: Vec<Slot>, concurren
             continue;
         }
         if !task.status.state.is_final()
+            && !is_unreachable(tables, &task)
             && let Some(cause) = displaced(tables, service, &task)
         {
             context.decision.desire(&task, TaskState::Shutdown, cause);
-            create(context, service, &slot, Some(&task), cause);
+            create(context, service, &slot, cause);
             continue;
         }
         if task.status.state.is_final()
             && task.status.state != TaskState::Complete
             && room > 0
-            && let Verdict::Restart { after, cause } = verdict(service, &task)
+            && restart(context, service, &slot, &task)
         {
             room -= 1;
-            context.decision.desire(&task, TaskState::Shutdown, cause.clone());
-            let mut like = (*task).clone();
-            like.restarts += 1;
-            like.start_after = (!after.is_zero()).then(|| later(context.now, after));
-            create(context, service, &slot, Some(&like), &cause);
         }
     }
 }
@@ -75,14 +79,4 @@ fn remove_all(context: &mut Context<'_>, tasks: &[std::sync::Arc<Task>], cause: 
     for task in tasks.iter().filter(|task| task.desired != TaskState::Remove) {
         context.decision.desire(task, TaskState::Remove, cause);
     }
-}
-
-fn create(context: &mut Context<'_>, service: &Service, slot: &Slot, like: Option<&Task>, cause: &str) {
-    let id = (context.new_id)();
-    let mut task = new_task(service, slot.number, slot.node.clone(), id);
-    if let Some(like) = like {
-        task.restarts = like.restarts;
-        task.start_after = like.start_after;
-    }
-    context.decision.steps.push(Step::Create { task: Box::new(task), cause: cause.to_owned() });
 }

@@ -5,12 +5,14 @@
 //! carries the steps out.
 
 mod decide;
+mod failover;
 mod job;
 mod reaper;
 mod rebalance;
 mod run;
 mod slot;
 mod step;
+mod successor;
 mod update;
 
 use decide::decide;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use hoist_proto::spec::{Service, Task, TaskState};
 
 use super::{Step, decide::Context};
-use crate::tasks::is_lost;
+use crate::tasks::{is_exclusive, is_lost, is_unreachable};
 
 const KEPT: u32 = 5;
 
@@ -31,6 +31,10 @@ pub(crate) fn run(context: &mut Context<'_>, service: &Service) {
     for task in tables.tasks_of(&service.id) {
         let desired = desired_now(task, &context.decision.steps);
         let unseen = task.node.is_none() && desired > TaskState::Running;
+        if is_unreachable(tables, task) && is_exclusive(tables, task) {
+            // Its record keeps others from starting until it has provably stopped.
+            continue;
+        }
         if task.status.state == TaskState::Remove || unseen {
             forget.push((task, "its container is gone"));
         } else if desired == TaskState::Remove && is_lost(tables, task) {

@@ -40,6 +40,8 @@ struct Memory {
     dependents: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Services that must be checked again at a certain time, even if nothing changes until then.
     alarms: BTreeMap<ServiceId, Timestamp>,
+    /// Services for which it matters whether a waiting task gets a node.
+    await_placement: BTreeSet<ServiceId>,
 }
 
 impl Memory {
@@ -137,7 +139,11 @@ impl Dirty {
 fn is_routine(memory: &Memory, tables: &Tables, before: &Task, after: &Task) -> bool {
     let (from, to) = (before.status.state, after.status.state);
     let onward = from <= to && to <= TaskState::Running;
-    if !onward || before.desired != after.desired || !Arc::ptr_eq(&before.spec, &after.spec) {
+    if !onward
+        || memory.await_placement.contains(&after.service)
+        || before.desired != after.desired
+        || !Arc::ptr_eq(&before.spec, &after.spec)
+    {
         return false;
     }
     let Some(service) = tables.services().get(&after.service) else { return false };
@@ -261,7 +267,7 @@ async fn pass(store: &Store, dirty: Dirty, memory: &mut Memory, sweep: &mut Swee
                     step.write(tx)?;
                     left -= 1;
                 }
-                alarms.push((service.id.clone(), decision.wake));
+                alarms.push((service.id.clone(), decision.wake, decision.awaits_placement));
             }
             if dirty.unused {
                 for step in unused(tx) {
@@ -278,11 +284,16 @@ async fn pass(store: &Store, dirty: Dirty, memory: &mut Memory, sweep: &mut Swee
     };
     if dirty.everything {
         memory.alarms.clear();
+        memory.await_placement.clear();
     }
     for id in &dirty.services {
         memory.alarms.remove(id);
+        memory.await_placement.remove(id);
     }
-    memory.alarms.extend(alarms.into_iter().filter_map(|(id, at)| Some((id, at?))));
+    for (id, at, awaits_placement) in alarms {
+        memory.alarms.extend(at.map(|at| (id.clone(), at)));
+        memory.await_placement.extend(awaits_placement.then_some(id));
+    }
     Ok(Pass::Done { later })
 }
 

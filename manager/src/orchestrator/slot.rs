@@ -16,7 +16,7 @@ use super::{
     decide::{Context, is_done},
     run::BATCH,
 };
-use crate::tasks::{is_lost, new_task};
+use crate::tasks::{is_lost, is_unreachable, new_task};
 
 /// A place for one task.
 #[derive(Debug, Clone)]
@@ -39,6 +39,14 @@ impl Slot {
     ) -> impl DoubleEndedIterator<Item = &'a Arc<Task>> {
         let is_there = |task: &&Arc<Task>| !is_lost(tables, task) || is_done(service, task);
         self.tasks.iter().filter(|task| task.desired <= TaskState::Running).filter(is_there)
+    }
+
+    /// Whether this is a global service's slot on a node that is down. It stays as it is until the node comes back.
+    pub(crate) fn is_on_lost_node(&self, tables: &Tables) -> bool {
+        self.node
+            .as_ref()
+            .and_then(|id| tables.nodes().get(id))
+            .is_some_and(|node| node.status.state == NodeState::Down)
     }
 
     /// Returns a task that is being stopped or removed: until it is gone, it holds the slot's name, ports and volumes.
@@ -84,6 +92,9 @@ pub(crate) fn global(context: &mut Context<'_>, service: &Service) -> Vec<Slot> 
     let with_tasks: BTreeSet<&NodeId> = tables.tasks_of(&service.id).filter_map(|task| task.node.as_ref()).collect();
     let done = tables.tasks_of(&service.id).filter(|task| is_done(service, task));
     let done: BTreeSet<&NodeId> = done.filter_map(|task| task.node.as_ref()).collect();
+    let away =
+        tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running && is_unreachable(tables, task));
+    let away: BTreeSet<&NodeId> = away.filter_map(|task| task.node.as_ref()).collect();
     for node in tables.nodes().iter() {
         let keeps = node.spec.availability == Availability::Pause || node.status.state == NodeState::Unknown;
         let has = with_tasks.contains(&node.id);
@@ -91,7 +102,7 @@ pub(crate) fn global(context: &mut Context<'_>, service: &Service) -> Vec<Slot> 
         let up = node.status.state == NodeState::Ready;
         // A task that has run to its end there does not run again when the node comes back.
         let rests = !up || node.spec.availability == Availability::Drain;
-        let wanted = (suits && up) || (keeps && has) || (rests && done.contains(&node.id));
+        let wanted = (suits && (up || away.contains(&node.id))) || (keeps && has) || (rests && done.contains(&node.id));
         if wanted || has {
             slots.insert(node.id.clone(), Slot { number: 0, node: Some(node.id.clone()), wanted, tasks: Vec::new() });
         }

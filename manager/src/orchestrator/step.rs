@@ -31,6 +31,8 @@ pub(crate) enum Step {
 pub(crate) struct Decision {
     pub(crate) steps: Vec<Step>,
     pub(crate) wake: Option<Timestamp>,
+    /// Whether the next decision depends on what the scheduler does with one of the service's tasks.
+    pub(crate) awaits_placement: bool,
 }
 
 impl Decision {

@@ -1,25 +1,27 @@
 //! Fills slots that lack a task, and replaces tasks of an older definition: as many at once and in the order that the
 //! service asks for, while watching for failures.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use hoist_proto::{
     clock::Timestamp,
     spec::{
-        FailureAction, Health, Lifecycle, Service, Task, TaskState, UpdateConfig, UpdateOrder, UpdateState,
-        UpdateStatus,
+        FailureAction, Health, Lifecycle, Service, Task, TaskState, TaskStatus, UpdateConfig, UpdateState, UpdateStatus,
     },
 };
 
 use super::{
     Decision, Step,
-    decide::{Context, displaced, is_done},
+    decide::{Context, displaced},
+    failover,
     slot::Slot,
+    successor::{self, create},
 };
 use crate::{
     hash::spec_hash,
     marks::MANUAL_ROLLBACK,
-    tasks::{self, Verdict, is_lost, later, new_task, restarts, verdict},
+    placement,
+    tasks::{self, later, update_config},
 };
 
 /// A slot's newest task, compared with the service's definition.
@@ -35,73 +37,83 @@ pub(crate) fn run(context: &mut Context<'_>, service: &Service, slots: Vec<Slot>
     let mut outdated = Vec::new();
     let mut busy = 0_u32;
     let mut monitored = false;
-    let config = config(service);
+    let config = update_config(service);
     for slot in &slots {
-        let is_gone = |task: &&Arc<Task>| is_lost(tables, task) && !is_done(service, task);
-        for lost in slot.tasks.iter().filter(|task| task.desired <= TaskState::Running).filter(is_gone) {
-            context.decision.desire(lost, TaskState::Shutdown, "its node is down");
-        }
         if !slot.wanted {
             for task in slot.tasks.iter().filter(|task| task.desired != TaskState::Remove) {
                 context.decision.desire(task, TaskState::Remove, "the service was scaled down");
             }
             continue;
         }
+        if slot.is_on_lost_node(tables) {
+            continue;
+        }
+        if failover::settle(context, service, slot) || is_paused(service) && withdraw_failed(context, service, slot) {
+            busy += 1;
+            continue;
+        }
         match newest(context, service, slot) {
             Newest::Nothing => {
                 if slot.leaving(tables).is_none() {
-                    create(context, service, slot, None, cause_of_emptiness(slot));
+                    create(context, service, slot, cause_of_emptiness(slot));
                 }
                 // The slot serves nothing until the new task runs, so the next slot waits.
                 busy += 1;
             }
             Newest::UpToDate(task) => {
-                settle_overlap(context, service, slot, task);
-                if !is_done(service, task)
-                    && let Some(cause) = displaced(tables, service, task)
-                {
-                    context.decision.desire(task, TaskState::Shutdown, cause);
-                    create(context, service, slot, None, cause);
-                    busy += 1;
-                    continue;
-                }
                 monitored |= is_monitored(&mut context.decision, service, &config, task, context.now);
-                if is_settling(&config, task, context.now) {
+                if maintain(context, service, slot, task) {
+                    busy += 1;
+                } else if is_settling(&config, task, context.now) {
                     busy += 1;
                     wake_when_settled(&mut context.decision, &config, task);
                 }
-                ended(context, service, slot, task);
             }
+            // A pause only stops the replacement by the new release.
+            Newest::Outdated(task) if is_paused(service) => busy += u32::from(maintain(context, service, slot, task)),
             Newest::Outdated(task) => outdated.push((slot, task.clone())),
         }
     }
-    if let Some(failure) = failure(service, &slots, &config) {
+    if let Some(failure) = failure(service, &slots, &config, context.now) {
         react(context, service, &config, failure);
         return;
     }
-    let paused = service
-        .update
-        .as_ref()
-        .is_some_and(|update| matches!(update.state, UpdateState::Paused | UpdateState::RollbackPaused));
-    if paused {
+    if is_paused(service) {
         return;
     }
+    // Replacing a task that has ended takes nothing away, so these come first.
+    outdated.sort_by_key(|(_, task)| !task.status.state.is_final());
     let room = if config.parallelism == 0 { u32::MAX } else { config.parallelism.saturating_sub(busy) };
     for (slot, task) in outdated.iter().take(room as usize) {
-        replace(context, service, slot, task, &config);
+        replace(context, service, slot, task);
     }
     note_progress(context, service, !outdated.is_empty(), busy > 0 || monitored);
 }
 
-fn config(service: &Service) -> UpdateConfig {
-    let rolling_back = service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackStarted);
-    let chosen = if rolling_back { service.spec.rollback.as_ref() } else { service.spec.update.as_ref() };
-    // Without `update_config`, all tasks are replaced together, as Compose does.
-    chosen.cloned().unwrap_or(UpdateConfig {
-        parallelism: 0,
-        monitor: std::time::Duration::ZERO,
-        ..UpdateConfig::default()
-    })
+pub(super) fn is_paused(service: &Service) -> bool {
+    service
+        .update
+        .as_ref()
+        .is_some_and(|update| matches!(update.state, UpdateState::Paused | UpdateState::RollbackPaused))
+}
+
+/// Keeps a slot's newest task running; returns whether it is being moved.
+fn maintain(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task) -> bool {
+    if settle_overlap(context, service, slot, task) || failover::evacuate(context, service, slot, task) {
+        return true;
+    }
+    ended(context, service, slot, task);
+    false
+}
+
+/// Stops a failed task of the new release that was to start beside one of the earlier release, which keeps the slot. Returns
+/// whether there was one.
+fn withdraw_failed(context: &mut Context<'_>, service: &Service, slot: &Slot) -> bool {
+    let (new, earlier): (Vec<_>, Vec<_>) =
+        slot.live(context.tables, service).partition(|task| task.spec_hash == service.spec_hash);
+    let Some(failed) = new.into_iter().find(|task| has_failed(task) && !earlier.is_empty()) else { return false };
+    context.decision.desire(failed, TaskState::Shutdown, "the update is paused");
+    true
 }
 
 fn newest<'a>(context: &Context<'_>, service: &Service, slot: &'a Slot) -> Newest<'a> {
@@ -109,7 +121,8 @@ fn newest<'a>(context: &Context<'_>, service: &Service, slot: &'a Slot) -> Newes
     let live: Vec<&Task> = slot.live(tables, service).map(|task| &**task).collect();
     let is_current = |task: &&&Task| task.spec_hash == service.spec_hash;
     // After a rollback, the service again asks for the task that ran before its successor failed.
-    let serving = live.iter().rev().filter(|task| !task.status.state.is_final()).find(is_current);
+    let may_stay = |task: &Task| live.len() == 1 || displaced(tables, service, task).is_none();
+    let serving = live.iter().rev().filter(|task| !task.status.state.is_final() && may_stay(task)).find(is_current);
     match serving.or(live.last()) {
         None => Newest::Nothing,
         Some(task) if task.spec_hash == service.spec_hash => Newest::UpToDate(task),
@@ -125,16 +138,6 @@ fn cause_of_emptiness(slot: &Slot) -> &'static str {
     }
 }
 
-fn create(context: &mut Context<'_>, service: &Service, slot: &Slot, like: Option<&Task>, cause: &str) {
-    let id = (context.new_id)();
-    let mut task = new_task(service, slot.number, slot.node.clone(), id);
-    if let Some(like) = like {
-        task.restarts = like.restarts;
-        task.start_after = like.start_after;
-    }
-    context.decision.steps.push(Step::Create { task: Box::new(task), cause: cause.to_owned() });
-}
-
 /// Decides about a task that has ended: it stays as it is, or the slot gets another one.
 fn ended(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task) {
     if service.spec.lifecycle == Lifecycle::Running
@@ -146,55 +149,62 @@ fn ended(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task)
         context.decision.desire(task, TaskState::Shutdown, cause);
         return;
     }
-    if !task.status.state.is_final() || service.spec.lifecycle != Lifecycle::Running {
-        return;
-    }
-    if let Verdict::Restart { after, cause } = verdict(service, task) {
-        context.decision.desire(task, TaskState::Shutdown, cause.clone());
-        let window = service.spec.task.restart.as_ref().map(|policy| policy.window).unwrap_or_default();
-        let mut like = task.clone();
-        like.restarts = restarts(window, task) + 1;
-        like.start_after = (!after.is_zero()).then(|| later(context.now, after));
-        create(context, service, slot, Some(&like), &cause);
+    if task.status.state.is_final() && service.spec.lifecycle == Lifecycle::Running {
+        successor::restart(context, service, slot, task);
     }
 }
 
-/// With start-first, the old task is removed once the new one serves. After a rollback, the failed successor is
-/// removed.
-fn settle_overlap(context: &mut Context<'_>, service: &Service, slot: &Slot, current: &Task) {
-    let is_other = |task: &&Arc<Task>| task.id != current.id && task.desired <= TaskState::Running;
-    for other in slot.tasks.iter().filter(is_other) {
+/// With start-first, the old task is removed once the new one serves. After a rollback, the failed successor is removed.
+///
+/// If the new task can only get a node or an address without the old one, that one stops first; then returns true.
+fn settle_overlap(context: &mut Context<'_>, service: &Service, slot: &Slot, current: &Task) -> bool {
+    let tables = context.tables;
+    for other in slot.live(tables, service).filter(|task| task.id != current.id) {
         if (other.meta.created, &other.id) > (current.meta.created, &current.id) {
             context.decision.desire(other, replaced(service, other), "the service was rolled back");
         } else if current.status.serves() {
             context.decision.desire(other, replaced(service, other), "its successor serves");
+        } else if current.status.state < TaskState::Assigned {
+            context.decision.awaits_placement = true;
+            let has_to_go = current.status.error.is_some() && displaced(tables, service, other).is_some();
+            if has_to_go || placement::is_blocked_by(tables, current, other) {
+                context.decision.desire(other, replaced(service, other), "its successor cannot start beside it");
+                context.decision.desire(current, TaskState::Remove, "its predecessor has to stop first");
+                return true;
+            }
         }
     }
+    false
+}
+
+fn has_failed(task: &Task) -> bool {
+    let status = &task.status;
+    matches!(status.state, TaskState::Failed | TaskState::Rejected)
+        || status.health == Health::Unhealthy
+        || status.is_restarting()
 }
 
 /// Returns the desired state of a task that was replaced. A compose service's container makes room for its successor;
 /// any other service's stays as part of its history. So does one that failed, as someone will ask why.
 fn replaced(service: &Service, task: &Task) -> TaskState {
-    let failed =
-        matches!(task.status.state, TaskState::Failed | TaskState::Rejected) || task.status.health == Health::Unhealthy;
-    if service.spec.compose.is_some() && !failed { TaskState::Remove } else { TaskState::Shutdown }
+    if service.spec.compose.is_some() && !has_failed(task) { TaskState::Remove } else { TaskState::Shutdown }
 }
 
-fn replace(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task, config: &UpdateConfig) {
+fn replace(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task) {
     let cause = "the definition changed";
-    if config.order == UpdateOrder::StartFirst && task.status.state == TaskState::Running {
-        create(context, service, slot, None, cause);
+    if failover::starts_first(context, service, task) {
+        create(context, service, slot, cause);
     } else {
         context.decision.desire(task, replaced(service, task), cause);
         if task.node.is_none() {
-            create(context, service, slot, None, cause);
+            create(context, service, slot, cause);
         }
     }
 }
 
 /// Whether less than `time` has passed since then. A time in the future was written by a clock that was ahead, and
 /// counts as long past.
-fn is_within(since: Timestamp, time: Duration, now: Timestamp) -> bool {
+pub(super) fn is_within(since: Timestamp, time: Duration, now: Timestamp) -> bool {
     since <= now && now < later(since, time)
 }
 
@@ -244,7 +254,7 @@ fn is_monitored(
 }
 
 /// Returns the first failure if more updated tasks have failed than the configuration tolerates.
-fn failure(service: &Service, slots: &[Slot], config: &UpdateConfig) -> Option<String> {
+fn failure(service: &Service, slots: &[Slot], config: &UpdateConfig, now: Timestamp) -> Option<String> {
     let update = service.update.as_ref()?;
     if !matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted) {
         return None;
@@ -254,24 +264,36 @@ fn failure(service: &Service, slots: &[Slot], config: &UpdateConfig) -> Option<S
         .iter()
         .flat_map(|slot| &slot.tasks)
         .filter(|task| task.spec_hash == service.spec_hash && task.meta.created >= update.started)
-        .filter(|task| match task.status.state {
-            TaskState::Failed | TaskState::Rejected => {
-                let served = task.status.running_since;
-                config.monitor.is_zero() || served.is_none_or(|since| task.status.at <= later(since, config.monitor))
-            }
-            // It never became healthy, and nothing replaces it.
-            TaskState::Running => task.status.health == Health::Unhealthy && task.status.running_since.is_none(),
-            _ => false,
-        })
+        .filter(|task| has_failed_early(&task.status, config.monitor, now))
         .collect();
     let ratio = failed.len() as f32 / wanted as f32;
     (ratio > config.max_failure_ratio).then(|| {
-        let why = failed.first().and_then(|task| task.status.error.clone()).unwrap_or_else(|| "it failed".into());
+        let why = failed.first().map(|task| &task.status).and_then(|status| match (&status.error, status.exit_code) {
+            (Some(error), _) => Some(error.clone()),
+            (None, Some(code)) if status.restart_count > 0 => Some(format!("exited ({code}) and was restarted")),
+            _ => (status.restart_count > 0).then(|| "exited and was restarted".to_owned()),
+        });
+        let why = why.unwrap_or_else(|| "it failed".into());
         format!("{} of {wanted} updated tasks failed: {why}", failed.len())
     })
 }
 
-fn react(context: &mut Context<'_>, service: &Service, config: &UpdateConfig, failure: String) {
+/// Whether a task failed before it had served for `monitor`; without that limit, whether it failed at all.
+fn has_failed_early(status: &TaskStatus, monitor: Duration, now: Timestamp) -> bool {
+    let is_early =
+        |at: Timestamp| monitor.is_zero() || status.running_since.is_none_or(|since| at <= later(since, monitor));
+    if status.restart_count > 0 {
+        // Older agents do not say how long it had served.
+        return monitor.is_zero() || status.served_before_restart.is_none_or(|served| served <= monitor);
+    }
+    match status.state {
+        TaskState::Failed | TaskState::Rejected => is_early(status.at),
+        TaskState::Running => status.health == Health::Unhealthy && is_early(now),
+        _ => false,
+    }
+}
+
+fn react(context: &mut Context<'_>, service: &Service, config: &UpdateConfig, mut failure: String) {
     // Without `update_config`, `up` reports the failure itself, and nothing is held back.
     if service.spec.update.is_none() || config.failure_action == FailureAction::Continue {
         note_progress(context, service, false, false);
@@ -279,7 +301,14 @@ fn react(context: &mut Context<'_>, service: &Service, config: &UpdateConfig, fa
     }
     let mut changed = service.clone();
     let rolling_back = service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackStarted);
-    match (config.failure_action, service.previous.clone(), rolling_back) {
+    let mut previous = service.previous.clone();
+    if config.failure_action == FailureAction::Rollback
+        && let Some(missing) = previous.as_ref().and_then(|spec| tasks::missing_record(context.tables, &spec.task))
+    {
+        failure = format!("{failure}; it cannot be rolled back, because {missing} no longer exists");
+        previous = None;
+    }
+    match (config.failure_action, previous, rolling_back) {
         (FailureAction::Rollback, Some(previous), false) => {
             changed.spec_hash = spec_hash(&previous);
             changed.spec = *previous;

@@ -5,8 +5,9 @@ use std::collections::HashMap;
 
 use hoist_proto::{
     id::{NodeId, ServiceId},
-    spec::{NamespaceMode, NetworkMode, Service, Task, TaskState},
+    spec::{NamespaceMode, NetworkMode, NodeState, Service, Task, TaskState},
 };
+use hoist_scheduler::{Needs, fits};
 use hoist_store::{Index, Tables};
 
 use super::volumes::{self, Companions, Place, Slots};
@@ -114,6 +115,24 @@ impl Homes {
 /// Whether the task is bound to certain nodes, so that the scheduler is not free to choose.
 pub(crate) fn is_settled(tables: &Tables, task: &Task) -> bool {
     companions(tables, task).next().is_some() || volumes::is_kept(tables, task) || task.spec.files_on.is_some()
+}
+
+/// Returns why no other node can take a task over, if that is so.
+pub(crate) fn why_bound(tables: &Tables, task: &Task) -> Option<String> {
+    if let Some(volume) =
+        volumes::names_of(tables, task).next().filter(|_| task.slot != 0 && volumes::is_kept(tables, task))
+    {
+        return Some(format!("its volume {volume} is on this node"));
+    }
+    if task.spec.files_on.is_some() && task.spec.files_on == task.node {
+        return Some("it mounts files of this node".to_owned());
+    }
+    let needs = Needs::of(task);
+    let mut others = tables
+        .nodes()
+        .iter()
+        .filter(|node| Some(&node.id) != task.node.as_ref() && node.status.state != NodeState::Down);
+    (task.slot != 0 && !others.any(|node| fits(&needs, node))).then(|| "no other node is suitable".to_owned())
 }
 
 /// Whether a container with which the task shares something is now on another node.

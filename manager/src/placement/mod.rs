@@ -2,11 +2,16 @@
 //!
 //! - `affinity` keeps a task beside the container whose namespaces or mounts it shares, and near its last container.
 //! - `volumes` keeps it with the data of its named volumes.
+//! - `inventory` knows which nodes have which volumes, and which volumes and images are needed.
+//! - `overlap` finds out whether a task can start beside the one that it replaces.
 //! - `rebalance` chooses the tasks that should move to nodes that have fewer.
 
 mod affinity;
+pub(crate) mod inventory;
+mod overlap;
 mod rebalance;
 pub(crate) mod volumes;
 
-pub(crate) use affinity::{Home, Homes, is_left_alone};
+pub(crate) use affinity::{Home, Homes, is_left_alone, is_settled, why_bound};
+pub(crate) use overlap::is_blocked_by;
 pub(crate) use rebalance::rebalance;

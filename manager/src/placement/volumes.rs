@@ -9,14 +9,13 @@ use std::{
 use hoist_proto::{
     id::{NodeId, ServiceId, VolumeId},
     spec::{
-        ClusterVolume, Meta, Mount, MountKind, NodeState, PublishMode, ServiceMode, Task, TaskState, VolumePolicy,
-        VolumeSpec,
+        ClusterVolume, Meta, Mount, NodeState, PublishMode, ServiceMode, Task, TaskState, VolumePolicy, VolumeSpec,
     },
     text::Text,
 };
 use hoist_store::{Index, StoreError, Tables, Tx};
 
-use crate::tasks::{is_lost, is_moved, node_name};
+use crate::tasks::{is_lost, is_moved, node_argument, node_name};
 
 /// The nodes on which a task can have its data.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,23 +128,25 @@ struct Stored<'a> {
 /// Returns the task's named volumes that are directories on nodes: those of the `local` driver that mount nothing from
 /// elsewhere.
 fn stored<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = Stored<'a>> {
-    let is_local = |driver: &str| matches!(driver, "" | "local");
-    let mounts = task.spec.container.mounts.iter().filter(move |mount| {
-        mount.kind == MountKind::Volume
-            && mount.driver_options.is_empty()
-            && is_local(mount.driver.as_deref().unwrap_or_default())
-    });
-    mounts.filter_map(move |mount: &Mount| {
-        let source = mount.source.as_ref()?;
+    task.spec.container.mounts.iter().filter_map(move |mount: &Mount| {
+        let source = mount.local_volume()?;
         let named = |name: &str| tables.volumes().named(name);
-        let is_stored =
-            |volume: &&Arc<ClusterVolume>| is_local(&volume.spec.driver) && volume.spec.driver_options.is_empty();
         let template = named(source);
         let (name, own) = fill_in(source, task)?;
         let record = named(&name);
-        let is_stored = template.iter().chain(&record).all(is_stored);
+        let is_stored = template.iter().chain(&record).all(|volume| is_directory(volume));
         is_stored.then(|| Stored { name, own, record, template: template.filter(|volume| volume.project.is_some()) })
     })
+}
+
+/// Whether a volume is a directory on the nodes that have it.
+pub(super) fn is_directory(volume: &ClusterVolume) -> bool {
+    matches!(volume.spec.driver.as_str(), "" | "local") && volume.spec.driver_options.is_empty()
+}
+
+/// Returns the names of the task's volumes that are directories on nodes.
+pub(crate) fn names_of<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = String> {
+    stored(tables, task).map(|volume| volume.name)
 }
 
 /// Fills in the placeholders that are the same for all tasks of a slot, and returns whether the slot's number is among
@@ -218,7 +219,9 @@ pub(crate) fn find(tables: &Tables, task: &Task, slots: &Slots, companions: &mut
         return Place::AfterStop(node.clone());
     }
     if is_spread(task) {
-        if let Some(own) = own {
+        // The slot's last node may have joined again under another id, or may have lost the volume.
+        let holders = nodes_of(first);
+        if let Some(own) = own.filter(|own| holders.is_empty() || holders.contains(own)) {
             return Place::On { nodes: vec![own.clone()], volume: first.name.clone() };
         }
         let taken: HashSet<&NodeId> =
@@ -282,7 +285,7 @@ pub(crate) fn remember(tx: &mut Tx<'_>, task: &Task, node: &NodeId) -> Result<()
 
 /// Returns the record of a volume that a node creates for a task. If a project's template names it, it belongs to the
 /// project and is removed with it.
-fn noted(name: String, template: Option<&Arc<ClusterVolume>>, node: &NodeId) -> ClusterVolume {
+pub(super) fn noted(name: String, template: Option<&Arc<ClusterVolume>>, node: &NodeId) -> ClusterVolume {
     let template = template.filter(|template| !template.external);
     let labels = template.map(|template| template.spec.labels.clone()).unwrap_or_default();
     ClusterVolume {
@@ -321,7 +324,7 @@ pub(crate) fn explain(tables: &Tables, node: &NodeId, volume: &str, reasons: &[S
         reasons.iter().map(|reason| reason.strip_prefix("1 node ").unwrap_or(reason.as_str())).collect();
     let why = if why.is_empty() { "cannot take it".to_owned() } else { why.join(" and ") };
     let remedy = match down {
-        true => format!("if it never comes back: hoist node rm {name}"),
+        true => format!("if it never comes back: hoist node rm {}", node_argument(tables, node)),
         false => format!("to start elsewhere with an empty volume: label {}=anywhere", VolumePolicy::LABEL),
     };
     format!("waits for node {name}, which has its volume {volume} and {why} ({remedy})")

@@ -8,7 +8,7 @@ use hoist_store::{Store, StoreError, Tx};
 
 use crate::{
     images::ImageSource,
-    jobs::{read_schedule, submit},
+    jobs::{is_active, read_schedule, submit},
 };
 
 /// The label on such a job, whose value is the schedule's name.
@@ -79,7 +79,7 @@ fn make(tx: &mut Tx<'_>, name: &str, mut cron: Cron, now: Timestamp) -> Cron {
     cron.next = schedule.after(now.max(last), &zone);
     cron.missed += passed;
     let late = last.checked_add(LATE).is_ok_and(|bound| bound < now);
-    let open = |number: &u64| tx.jobs().iter().any(|job| job.number == *number && !job.status.state.is_final());
+    let open = |number: &u64| tx.jobs().iter().any(|job| job.number == *number && is_active(tx, job));
     let still = cron.last_job.filter(open);
     let refused = if late && !cron.spec.catch_up {
         Some(format!("no manager was running at {last}"))

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobState, Node, Queue, Task},
+    spec::{ClusterVolume, Job, JobState, Node, Queue, Task},
 };
 use hoist_queue::{Plan, Reason, plan};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, Wake};
@@ -86,6 +86,7 @@ pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
                     (Some(before), Some(after)) => before.spec != after.spec || before.crons != after.crons,
                     _ => true,
                 }) || event.of::<Node>().is_some()
+                    || event.of::<ClusterVolume>().is_some()
                     || event.of::<Task>().is_some_and(|(before, after)| {
                         task_matters(before.map(|task| &**task), after.map(|task| &**task))
                     })

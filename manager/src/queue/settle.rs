@@ -9,11 +9,14 @@ use hoist_proto::{
 use hoist_scheduler::faulty_device;
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::idle;
+use super::{
+    absence::{self, Absence},
+    idle,
+};
 use crate::{
     device_use::Uses,
     jobs::{self, Depends, Ended, Others, close, close_used, count, drop_service, end},
-    tasks::{self, node_name},
+    tasks::{self, is_unreachable, may_be_running, node_name},
 };
 
 /// Checks every job that has not ended; returns the next time at which something is due.
@@ -50,7 +53,8 @@ fn running(
     uses: &Uses,
     alarm: &mut impl FnMut(Timestamp),
 ) -> Result<(), StoreError> {
-    match outcome(tx, job) {
+    let absence = Absence::of(tx, job, now);
+    match outcome(tx, job, absence.as_ref().is_some_and(|absence| absence.is_too_long)) {
         Outcome::Runs => {}
         // If one task of a group fails, stop the others before the job is reported as ended.
         Outcome::Broken(into, reason) if job.status.leaving.is_none() => return end(tx, job, into, reason),
@@ -61,7 +65,16 @@ fn running(
         }
     }
     jobs::tell(tx, job)?;
-    idle::look(tx, job, uses, now)?.into_iter().for_each(&mut *alarm);
+    absence::explain(tx, job, absence.as_ref())?;
+    match absence {
+        // The job may have ended in time, and its result counts when the node returns.
+        Some(Absence { is_too_long: false, deadline, .. }) => {
+            alarm(deadline);
+            return Ok(());
+        }
+        Some(_) => {}
+        None => idle::look(tx, job, uses, now)?.into_iter().for_each(&mut *alarm),
+    }
     let limit = job.status.started.zip(job.spec.time_limit).and_then(|(from, limit)| from.checked_add(limit).ok());
     match limit {
         Some(limit) if limit > now => {
@@ -137,13 +150,18 @@ enum Outcome {
 /// A task's failure: the state that the job changes to, the exit code, and the reason.
 type Trouble = (JobState, Option<i32>, String);
 
-fn outcome(tables: &Tables, job: &Job) -> Outcome {
+/// `is_overdue` says that one of the job's nodes has been down for longer than the grace period.
+fn outcome(tables: &Tables, job: &Job, is_overdue: bool) -> Outcome {
     let tasks: Vec<&Arc<Task>> = job.status.service.iter().flat_map(|service| tables.tasks_of(service)).collect();
     if tasks.is_empty() {
         return Outcome::Over { into: JobState::Failed, code: None, reason: "its tasks are gone".into() };
     }
-    let trouble = tasks.iter().find_map(|task| trouble(tables, task, tasks.len() > 1));
-    let live = tasks.iter().any(|task| !is_over(tables, task));
+    // The job cannot start again before its tasks there have stopped. So it is given up only to free other nodes.
+    let holds_other_nodes = tasks.iter().any(|task| may_be_running(tables, task) && !tasks::is_lost(tables, task));
+    let is_given_up = job.status.leaving.is_some() || is_overdue && holds_other_nodes;
+    let is_awaited = |task: &Task| is_unreachable(tables, task) && !is_given_up;
+    let trouble = tasks.iter().filter(|task| !is_awaited(task)).find_map(|task| trouble(tables, task, tasks.len() > 1));
+    let live = tasks.iter().any(|task| is_awaited(task) || !is_over(tables, task));
     match (live, trouble) {
         (true, Some((into, _, why))) => Outcome::Broken(into, why),
         // The script has ended: the other containers only ran its steps.
@@ -201,6 +219,11 @@ fn trouble(tables: &Tables, task: &Task, several: bool) -> Option<Trouble> {
             Some((JobState::Pending, None, of_task(why)))
         }
         TaskState::Complete | TaskState::Shutdown | TaskState::Remove => None,
+        // Nor is a node that was removed or rebooted.
+        TaskState::Orphaned => Some((JobState::Pending, None, of_task(task.status.message.to_string()))),
+        TaskState::Failed if task.status.interrupted => {
+            Some((JobState::Pending, None, of_task("its machine went down".into())))
+        }
         // The node has set these devices aside; others may do.
         TaskState::Rejected if task.status.lacks_devices => {
             Some((JobState::Pending, None, of_task(task.status.error.clone().unwrap_or_else(|| state.to_string()))))

@@ -123,7 +123,9 @@ impl Lab {
 
     async fn node(&self, index: usize, state: NodeState) {
         let id = self.world.store.view(|tables| tables.nodes().iter().nth(index).unwrap().id.clone());
-        self.world.store.update(|tx| tx.modify::<Node>(&id, |node| node.status.state = state)).await.unwrap();
+        let now = self.world.clock.now();
+        let change = |node: &mut Node| (node.status.state, node.status.since) = (state, now);
+        self.world.store.update(|tx| tx.modify::<Node>(&id, change)).await.unwrap();
     }
 }
 
@@ -242,7 +244,7 @@ async fn what_never_can_be_is_refused_with_the_nearest_that_can() {
 }
 
 #[tokio::test]
-async fn a_gang_goes_and_comes_back_whole_when_a_node_is_lost() {
+async fn a_gang_is_requeued_after_the_grace_period_and_starts_once_its_lost_node_is_removed() {
     let lab = Lab::new(3, 2).await;
     let mut gang = job("gang", 2);
     gang.tasks = 2;
@@ -255,6 +257,13 @@ async fn a_gang_goes_and_comes_back_whole_when_a_node_is_lost() {
         .store
         .view(|tables| tables.nodes().iter().position(|node| node.id == before.status.nodes[1]).unwrap());
     lab.node(index, NodeState::Down).await;
+    lab.world.clock.advance(Duration::from_secs(290));
+    lab.run().await;
+    assert!(lab.text().starts_with("1 gang running (waiting for node"), "{}", lab.text());
+    lab.world.clock.advance(Duration::from_secs(20));
+    lab.run().await;
+    assert!(lab.text().contains("pending (its previous attempt may still be running on node"), "{}", lab.text());
+    lab.control.remove_node(before.status.nodes[1].as_str(), false).await.unwrap();
     lab.run().await;
     let after = lab.get("1");
     assert_eq!((after.status.state.to_string(), after.status.attempts), ("running".to_owned(), 2), "{}", lab.text());
@@ -268,6 +277,21 @@ async fn a_gang_goes_and_comes_back_whole_when_a_node_is_lost() {
         envs.iter().any(|env| env.contains("RANK=1 WORLD_SIZE=2 LOCAL_RANK=0 MASTER_ADDR=job-1-try2.1")),
         "{envs:?}"
     );
+}
+
+#[tokio::test]
+async fn the_result_of_a_job_counts_however_late_its_node_returns() {
+    let lab = Lab::new(2, 1).await;
+    lab.submit("ann", job("late", 1)).await;
+    lab.run().await;
+    let node = lab.get("1").status.nodes[0].clone();
+    let index = lab.world.store.view(|tables| tables.nodes().iter().position(|other| other.id == node).unwrap());
+    lab.node(index, NodeState::Down).await;
+    lab.world.clock.advance(Duration::from_secs(3600));
+    lab.run().await;
+    lab.node(index, NodeState::Ready).await;
+    lab.finish("1", 0).await;
+    assert_eq!((lab.text().as_str(), lab.get("1").status.attempts), ("1 late completed\n", 1));
 }
 
 #[tokio::test]

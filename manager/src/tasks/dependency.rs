@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hoist_proto::spec::{Dependency, DependencyCondition, Health, Lifecycle, Service, ServiceMode, Task, TaskState};
 use hoist_store::Tables;
 
-use super::{Verdict, short_name, verdict};
+use super::{Verdict, is_lost, is_unreachable, may_be_running, short_name, verdict};
 
 /// The state of a dependency.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,7 +20,8 @@ pub(crate) enum Condition {
 /// Returns the tasks that count: the newest one of each slot.
 fn current<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Task> {
     let mut newest: BTreeMap<(u32, Option<&str>), &Task> = BTreeMap::new();
-    for task in tables.tasks_of(&service.id) {
+    // A global service does not count on nodes that are down.
+    for task in tables.tasks_of(&service.id).filter(|task| task.slot != 0 || !is_unreachable(tables, task)) {
         let key = (task.slot, (task.slot == 0).then(|| task.node.as_ref().map_or("", |n| n.as_str())));
         let slot = newest.entry(key).or_insert(task);
         if (task.desired <= TaskState::Running, task.meta.created, task.meta.version)
@@ -92,7 +93,10 @@ fn task_state(service: &Service, task: &Task, condition: DependencyCondition, na
             _ => Condition::Waiting(format!("{name} is not started yet")),
         },
         DependencyCondition::ServiceHealthy => match (status.state, status.health) {
-            (TaskState::Running, Health::Healthy) => Condition::Met,
+            (TaskState::Running, Health::Healthy) if status.serves() => Condition::Met,
+            (TaskState::Running, Health::Unhealthy) if !status.is_restarting() => {
+                Condition::Failed(format!("container {container} is unhealthy"))
+            }
             (TaskState::Running, Health::None) => {
                 Condition::Failed(format!("container {container} has no healthcheck configured"))
             }
@@ -158,8 +162,6 @@ pub(crate) fn stops_after_others(tables: &Tables, service: &Service) -> bool {
         other.id != service.id
             && matches!(other.spec.lifecycle, Lifecycle::Stopped | Lifecycle::Removed)
             && other.spec.depends_on.iter().any(|dependency| dependency.service == service.spec.name)
-            && tables
-                .tasks_of(&other.id)
-                .any(|task| !task.status.state.is_final() && task.status.state >= TaskState::Assigned)
+            && tables.tasks_of(&other.id).any(|task| may_be_running(tables, task) && !is_lost(tables, task))
     })
 }

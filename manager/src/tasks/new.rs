@@ -35,7 +35,7 @@ fn task_name(service: &Service, slot: u32, node: Option<&NodeId>, id: &TaskId) -
         return format!("{}.{place}.{id}", service.spec.name);
     }
     let name = container_name(service, slot);
-    let overlapping = service.spec.update.as_ref().is_some_and(|update| update.order == UpdateOrder::StartFirst);
+    let overlapping = super::update_config(service).order == UpdateOrder::StartFirst;
     // Old and new run side by side for a while, and only one of them can have the name.
     if overlapping { format!("{name}-{}", &id.as_str()[..8]) } else { name }
 }
@@ -68,6 +68,8 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         devices: Vec::new(),
         signal: None,
         checkpoint_on_stop: false,
+        replaces: None,
+        rejected_on: Vec::new(),
     }
 }
 

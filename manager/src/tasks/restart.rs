@@ -52,6 +52,12 @@ pub(crate) fn verdict(service: &Service, task: &Task) -> Verdict {
     Verdict::Restart { after: policy.delay, cause }
 }
 
+/// Returns how long a rejected task waits for its successor: a second, and twice as long after each further rejection.
+pub(crate) fn rejection_pause(task: &Task) -> Duration {
+    const LONGEST: Duration = Duration::from_secs(30);
+    Duration::from_secs(1 << task.rejected_on.len().min(5)).min(LONGEST)
+}
+
 /// Returns how many restarts count against the slot: a run that lasted longer than the window clears them.
 pub(crate) fn restarts(window: Duration, task: &Task) -> u32 {
     let lasted = task.status.at.duration_since(task.meta.created);

@@ -101,6 +101,8 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         devices,
         signal,
         checkpoint_on_stop,
+        replaces,
+        rejected_on,
     } = task;
     Arc::ptr_eq(spec, &before.spec)
         && *desired == before.desired
@@ -118,6 +120,8 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         && *service_name == before.service_name
         && *project == before.project
         && *started_with == before.started_with
+        && *replaces == before.replaces
+        && *rejected_on == before.rejected_on
 }
 
 const WHAT: &str = "log entry";

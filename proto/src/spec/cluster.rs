@@ -118,6 +118,9 @@ pub struct NodeDescription {
     /// have one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tunnel_key: Option<String>,
+    /// The destinations of the machine's own routes, which the subnets of the cluster's networks avoid.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<String>,
     /// The issuer of its certificate, and the roots that it trusts.
     pub tls: Option<NodeTls>,
     /// The newest version of the cluster's protocol that its program supports.
@@ -204,13 +207,15 @@ pub struct ClusterVolume {
     pub project: Option<String>,
     pub key: Option<String>,
     pub external: bool,
-    /// Whether it belongs to no project: a service mounts it by name, and this record only shows where it is.
+    /// Whether it belongs to no project: a node reported it or a service mounts it, and this record only shows where it
+    /// is.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub noted: bool,
     /// Whether it is removed, with its data, as soon as no task uses it.
     #[serde(default)]
     pub removing: bool,
-    /// The nodes that were given a task with it, the latest one last: the data is there.
+    /// The nodes that have it: first those that only reported it, then those that were given a task with it, the latest
+    /// one last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeId>,
 }

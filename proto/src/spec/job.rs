@@ -342,6 +342,9 @@ pub struct QueueSpec {
     pub aging_hours: u32,
     /// Ended jobs are removed after this many hours.
     pub keep_hours: u32,
+    /// How long a job's node may be down before the job's other tasks are stopped; `None` means five minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_grace_seconds: Option<u32>,
     /// Users with all rights, in addition to root.
     pub admins: Vec<String>,
     /// The highest priority that users who are not admins can give their jobs.
@@ -371,6 +374,7 @@ impl Default for QueueSpec {
             half_life_hours: 7 * 24,
             aging_hours: 24,
             keep_hours: 7 * 24,
+            node_grace_seconds: None,
             admins: Vec::new(),
             max_priority: None,
             max_array: None,

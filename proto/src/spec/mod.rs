@@ -16,6 +16,7 @@ mod run_as;
 mod service;
 mod task;
 mod ulimit;
+mod usage;
 mod volume;
 
 pub use batch::*;
@@ -31,4 +32,5 @@ pub use run_as::RunAs;
 pub use service::*;
 pub use task::*;
 pub use ulimit::{BadUlimit, Ulimit};
+pub use usage::*;
 pub use volume::*;

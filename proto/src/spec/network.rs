@@ -172,6 +172,12 @@ pub struct NetworkMember {
     pub via: Option<IpAddr>,
     /// Whether it accepts new connections: it runs, is not unhealthy, and should keep running.
     pub serving: bool,
+    /// Whether it is running, but its health check has no result yet. It gets connections while no member serves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub starting: bool,
+    /// Whether its node is down and others have taken over, so that existing connections to it are reset.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lost: bool,
 }
 
 /// A service's virtual address on a network that spans nodes.

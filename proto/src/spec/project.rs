@@ -30,6 +30,9 @@ pub struct UpRequest {
     /// Paths that services mount and that exist only on the client's disks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_paths: Vec<String>,
+    /// What the client read the compose files with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<super::ProjectInputs>,
     /// The manager that forwarded the request, which is where the images were built. Set by the receiver.
     #[serde(skip)]
     pub passed_by: Option<NodeId>,
@@ -89,6 +92,9 @@ pub struct UpOptions {
     pub with_registry_auth: bool,
     /// Only for a plan: images that will have been built before the real `up`.
     pub to_be_built: Vec<String>,
+    /// Whether this is `stack deploy`, whose unhealthy containers are replaced.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stack: bool,
 }
 
 /// The body of `down`.
@@ -103,6 +109,12 @@ pub struct DownOptions {
     pub remove_orphans: bool,
     /// The services in the file; `None` if there was no file, and then all services count as the project's.
     pub known: Option<Vec<String>>,
+    /// Services of profiles that are not active. They are left alone, unless `services` names them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub inactive: Vec<String>,
+    /// The keys of the volumes that `volumes` removes; `None` if there was no file, and then it removes all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volumes_in_use: Option<Vec<String>>,
     pub images: Option<ImageRemoval>,
     #[serde(with = "seconds")]
     pub timeout: Option<Duration>,
@@ -124,6 +136,9 @@ pub enum ImageRemoval {
 pub struct StopOptions {
     /// Empty means all.
     pub services: Vec<String>,
+    /// Services of profiles that are not active. They are left alone, unless `services` names them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub inactive: Vec<String>,
     #[serde(with = "seconds")]
     pub timeout: Option<Duration>,
 }
@@ -134,6 +149,9 @@ pub struct StopOptions {
 pub struct StartOptions {
     /// Empty means all.
     pub services: Vec<String>,
+    /// Services of profiles that are not active. They are left alone, unless `services` names them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub inactive: Vec<String>,
     pub wait: bool,
     #[serde(with = "seconds")]
     pub wait_timeout: Option<Duration>,
@@ -152,6 +170,9 @@ pub struct ScaleOptions {
 pub struct RmOptions {
     /// Empty means all.
     pub services: Vec<String>,
+    /// Services of profiles that are not active. They are left alone, unless `services` names them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub inactive: Vec<String>,
     /// Stops running containers first.
     pub stop: bool,
     /// Removes anonymous volumes as well.

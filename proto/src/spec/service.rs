@@ -78,6 +78,28 @@ pub struct ComposeOrigin {
     pub config_hash: String,
     pub working_dir: String,
     pub config_files: Vec<String>,
+    /// What the files were read with; `None` if an older client brought the service up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<ProjectInputs>,
+    /// The number of replicas in the file, which `--scale` and `service scale` override.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replicas_in_file: Option<u32>,
+}
+
+/// Everything besides the compose files that determined a project, without the values of variables.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProjectInputs {
+    /// The files of `--env-file`, as absolute paths.
+    pub env_files: Vec<String>,
+    pub profiles: Vec<String>,
+    /// The variables that the files use and that had a value.
+    pub variables: Vec<String>,
+    /// Those of them that were set in the user's shell.
+    pub shell_variables: Vec<String>,
+    /// The directory that `~` stood for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
 }
 
 /// How many tasks a service has, and whether they end.
@@ -277,6 +299,28 @@ impl VolumePolicy {
             None | Some("stay") => Ok(Self::Stay),
             Some("anywhere") => Ok(Self::Anywhere),
             Some(other) => Err(format!("invalid label {}={other:?}: expected stay or anywhere", Self::LABEL)),
+        }
+    }
+}
+
+/// Whether a task has to wait until its predecessor has provably stopped, even if that one's node is unreachable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Exclusive(pub bool);
+
+impl Exclusive {
+    /// The service label that sets this: `true` or `false`.
+    pub const LABEL: &str = "hoist.exclusive";
+
+    /// Reads the setting from a service's labels; `None` if there is no such label.
+    ///
+    /// # Errors
+    /// Fails if the value is neither of the two.
+    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
+        match labels.get(Self::LABEL).map(String::as_str) {
+            None => Ok(None),
+            Some("true") => Ok(Some(Self(true))),
+            Some("false") => Ok(Some(Self(false))),
+            Some(other) => Err(format!("invalid label {}={other:?}: expected true or false", Self::LABEL)),
         }
     }
 }

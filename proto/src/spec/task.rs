@@ -61,6 +61,12 @@ pub struct Task {
     /// managers only.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checkpoint_on_stop: bool,
+    /// The task of the same slot whose node was down when this one was created. It may still be running there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<TaskId>,
+    /// The nodes that rejected the slot's last tasks, since one of them last ran; the latest is last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rejected_on: Vec<NodeId>,
 }
 
 /// Returns whether the record leaves out the task's definition, because it is known from elsewhere.
@@ -119,6 +125,16 @@ pub struct TaskSpec {
     /// The exact image, if a node of the cluster had it when the service was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<TaskImage>,
+    /// An unhealthy container is replaced as in Swarm, although the service comes from a compose file (`stack deploy`).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replace_unhealthy: bool,
+}
+
+impl TaskSpec {
+    /// Returns the id of the image if it is known, and otherwise its name.
+    pub fn image_key(&self) -> &str {
+        self.image.as_ref().map_or(&self.container.image, |image| &image.id)
+    }
 }
 
 /// The settings of a task's checkpoints.
@@ -300,6 +316,12 @@ pub struct TaskStatus {
     pub running_since: Option<Timestamp>,
     /// Number of times that the engine restarted the container in place.
     pub restart_count: u32,
+    /// How long the task served before the first of these restarts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub served_before_restart: Option<std::time::Duration>,
+    /// The container did not exit by itself: its machine was shut down or lost power.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub interrupted: bool,
     pub addresses: Vec<TaskAddress>,
     pub ports: Vec<PublishedPort>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -310,14 +332,26 @@ pub struct TaskStatus {
 }
 
 impl TaskStatus {
-    /// Returns whether the task is running, and healthy if it has a healthcheck.
+    /// Returns whether the container is running, and healthy if it has a healthcheck.
     pub fn serves(&self) -> bool {
-        self.state == TaskState::Running && matches!(self.health, Health::None | Health::Healthy)
+        self.state == TaskState::Running
+            && !self.is_restarting()
+            && matches!(self.health, Health::None | Health::Healthy)
+    }
+
+    /// Returns whether the container has exited, and is about to be restarted in place.
+    pub fn is_restarting(&self) -> bool {
+        self.state == TaskState::Running && self.exit_code.is_some()
+    }
+
+    /// Returns the state for lists and metrics, in which a container that is starting or restarting is not running.
+    pub fn displayed_state(&self) -> TaskState {
+        if self.is_coming_up() || self.is_restarting() { TaskState::Starting } else { self.state }
     }
 
     /// Returns whether the container is running, but its healthcheck has no result yet.
     pub fn is_coming_up(&self) -> bool {
-        self.state == TaskState::Running && self.health == Health::Starting
+        self.state == TaskState::Running && !self.is_restarting() && self.health == Health::Starting
     }
 }
 

@@ -38,6 +38,19 @@ pub struct Mount {
     pub tmpfs_options: Vec<String>,
 }
 
+impl Mount {
+    /// Returns the name of the volume, if this mounts a named one.
+    pub fn named_volume(&self) -> Option<&str> {
+        self.source.as_deref().filter(|source| self.kind == MountKind::Volume && !source.is_empty())
+    }
+
+    /// Like [`Self::named_volume`], but only if the mount itself names no other driver or file system.
+    pub fn local_volume(&self) -> Option<&str> {
+        let is_local = self.driver_options.is_empty() && matches!(self.driver.as_deref(), None | Some("" | "local"));
+        self.named_volume().filter(|_| is_local)
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MountKind {

@@ -7,3 +7,10 @@
 
 #![allow(missing_docs, clippy::all)]
 include!("generated/hoist.v1.rs");
+
+/// The metadata key with which a dispatcher refuses a node permanently. The node stops the cluster's tasks.
+pub const EXPELLED: &str = "hoist-expelled";
+/// The value of [`EXPELLED`] for a node that was removed from the cluster.
+pub const EXPELLED_REMOVED: &str = "removed";
+/// The value of [`EXPELLED`] for the second of two machines with the same node id.
+pub const EXPELLED_DUPLICATE: &str = "duplicate";

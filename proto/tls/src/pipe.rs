@@ -97,6 +97,27 @@ mod tests {
             Err(Status::unimplemented("not here"))
         }
 
+        async fn report_inventory(
+            &self,
+            _: Request<wire::ReportInventoryRequest>,
+        ) -> Result<Response<wire::ReportInventoryResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
+        async fn find_volume(
+            &self,
+            _: Request<wire::FindVolumeRequest>,
+        ) -> Result<Response<wire::FindVolumeResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
+        async fn list_in_use(
+            &self,
+            _: Request<wire::ListInUseRequest>,
+        ) -> Result<Response<wire::ListInUseResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
         async fn find_network(
             &self,
             _: Request<wire::FindNetworkRequest>,

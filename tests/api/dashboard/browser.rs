@@ -96,13 +96,12 @@ impl<'a> Browser<'a> {
     /// Types on the keyboard, wherever the focus is.
     #[track_caller]
     pub fn press(&self, keys: &str) {
-        let typed = || {
-            let active = self.call("GET", "/element/active", &Value::Null)?;
-            let active = active.as_object().unwrap().values().next().unwrap().as_str().unwrap().to_owned();
-            self.call("POST", &format!("/element/{active}/value"), &json!({ "text": keys }))
-        };
-        // A live update may replace the element in between.
-        typed().or_else(|error| if error.contains("stale element") { typed() } else { Err(error) }).unwrap();
+        const ENTER: &str = "\u{e007}";
+        let stroke = |key: char| ["keyDown", "keyUp"].map(|kind| json!({ "type": kind, "value": key }));
+        let strokes: Vec<Value> = keys.replace('\n', ENTER).chars().flat_map(stroke).collect();
+        // Sent to the keyboard and not to an element, which a live update may replace meanwhile.
+        let actions = json!({ "actions": [{ "type": "key", "id": "keyboard", "actions": strokes }] });
+        self.call("POST", "/actions", &actions).unwrap();
     }
 
     /// Moves the focus forward to a link or button with this text.

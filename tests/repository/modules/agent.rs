@@ -122,7 +122,10 @@ const NETWORK: Rooms = Rooms {
         ),
         (
             "networks",
-            &["core", "dns", "error", "files", "firewall", "key", "model", "netlink", "options", "place", "uplink"],
+            &[
+                "core", "dns", "error", "files", "firewall", "key", "model", "netlink", "options", "place", "subnet",
+                "uplink",
+            ],
         ),
     ],
 };
@@ -152,7 +155,11 @@ const ENGINE: Rooms = Rooms {
         ("container", &["error", "events", "io", "logging", "model", "record"]),
         ("streams", &[]),
         ("wide", &[]),
-        ("inner", &["container", "defaults", "events", "io", "metrics", "runtimes", "secrets", "selinux", "wide"]),
+        ("cluster", &[]),
+        (
+            "inner",
+            &["cluster", "container", "defaults", "events", "io", "metrics", "runtimes", "secrets", "selinux", "wide"],
+        ),
         ("attach", &["error", "inner", "io", "model", "streams"]),
         ("build", &["apparmor", "error", "inner", "io", "model", "record", "rootfs", "selinux", "spec", "streams"]),
         ("commit", &["error", "inner", "model"]),
@@ -185,6 +192,7 @@ const ENGINE: Rooms = Rooms {
             &[
                 "apparmor",
                 "build",
+                "cluster",
                 "container",
                 "error",
                 "events",

@@ -21,13 +21,13 @@ const MANAGER: Rooms = Rooms {
         // Questions about the tables.
         ("networks", &[]),
         ("tasks", &["marks", "networks"]),
-        ("jobs", &["protocol_version"]),
-        ("placement", &["marks", "tasks"]),
+        ("placement", &["marks", "networks", "tasks"]),
+        ("jobs", &["placement", "protocol_version", "tasks"]),
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
-        ("orchestrator", &["hash", "marks", "placement", "retry", "sweep", "tasks"]),
+        ("orchestrator", &["hash", "marks", "networks", "placement", "retry", "sweep", "tasks"]),
         ("queue", &["device_use", "hash", "images", "jobs", "retry", "sweep", "tasks"]),
-        ("scheduler", &["placement", "retry", "sweep"]),
+        ("scheduler", &["placement", "retry", "sweep", "tasks"]),
         // Several managers.
         ("leader", &["error"]),
         ("peers", &["caller", "sweep"]),
@@ -43,6 +43,7 @@ const MANAGER: Rooms = Rooms {
                 "leader",
                 "networks",
                 "peers",
+                "placement",
                 "progress",
                 "protocol_version",
                 "retry",

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::id::ContainerId;
-use hoist_proto::spec::{ContainerSpec, FileContent, NamespaceMode, NetworkMode, RestartPolicy, SeccompChoice};
+use hoist_proto::label;
+use hoist_proto::spec::{ContainerSpec, FileContent, Mount, NamespaceMode, NetworkMode, RestartPolicy, SeccompChoice};
 use hoist_proto::unit::parse_bytes;
 
 use super::{labels, mounts};
@@ -76,6 +77,12 @@ impl Inner {
         self.check_others(&spec)?;
         self.pin_links(&mut spec)?;
         self.check_devices(&spec).await?;
+        // The scheduler has already taken a task to its volumes.
+        if !spec.labels.contains_key(label::TASK) {
+            for volume in spec.mounts.iter().filter_map(Mount::local_volume) {
+                warnings.extend(self.check_new_volume(volume).await?);
+            }
+        }
         let selinux = labels::choose(self, id, &spec)?;
         let name = self.registry.reserve(&spec.name, id)?;
         made.name = Some(name.clone());
@@ -131,6 +138,24 @@ impl Inner {
         }
         if let Some(name) = made.name {
             self.registry.release_name(&name, id);
+        }
+    }
+
+    /// Refuses to create an empty volume whose data is on another node; warns if the managers cannot be asked.
+    pub(crate) async fn check_new_volume(&self, name: &str) -> Result<Option<String>> {
+        let Some(cluster) = self.cluster_data().filter(|_| self.options.volumes.inspect(name).is_err()) else {
+            return Ok(None);
+        };
+        match cluster.volume_holders(name).await {
+            Ok(nodes) if nodes.is_empty() => Ok(None),
+            Ok(nodes) => Err(EngineError::Conflict(format!(
+                "volume {name} is on node {}, not on this machine: run the command there or as a job (hoist job submit), or \
+             create an empty volume here with \"hoist volume create {name}\"",
+                nodes.join(", ")
+            ))),
+            Err(why) => {
+                Ok(Some(format!("volume {name} is created empty, although another node may have its data: {why}")))
+            }
         }
     }
 

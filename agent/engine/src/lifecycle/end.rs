@@ -18,6 +18,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// After a run of this length, the pauses start again from the first.
 const GOOD_RUN: Duration = Duration::from_secs(10);
+const AGENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Inner {
     /// Monitors a running container until it exits.
@@ -121,7 +122,7 @@ impl Inner {
             self.release_devices(handle);
         }
         match next {
-            Some(pause) => self.restart_later(handle, pause),
+            Some(pause) => self.restart_later(handle, pause.max(wait_for_agent(handle))),
             None if record.spec.auto_remove && !self.closing.is_cancelled() => {
                 // Boxed because a removal may, several calls down, wait for another exit.
                 let options = RemoveOptions { force: false, volumes: true };
@@ -171,6 +172,15 @@ impl Inner {
             self.restart_later(handle, pause);
         }
     }
+}
+
+/// Returns how long the restart policy leaves a container to the agent.
+///
+/// After a reboot, the agent first asks the managers whether a task still belongs on this machine, restores its secrets,
+/// and then starts it. The policy takes over if no agent runs, as on a locked manager.
+fn wait_for_agent(handle: &Handle) -> Duration {
+    let is_task = handle.record().is_of_task();
+    if is_task && handle.cell().state.interrupted { AGENT_TIMEOUT } else { Duration::ZERO }
 }
 
 /// Returns the pause before the next restart, or `None` if the policy wants none.

@@ -6,8 +6,9 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use hoist_network::{Endpoint, files};
-use hoist_proto::spec::{FileContent, NetworkMode};
-use hoist_toolbox::blocking;
+use hoist_proto::spec::{FileContent, FileMount, NetworkMode};
+use hoist_toolbox::{Replace, blocking};
+use hoist_volume::FirstCopy;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::network;
@@ -88,6 +89,35 @@ async fn hosts(engine: &Inner, record: &Record, endpoints: &[Endpoint]) -> Resul
     Ok(files::hosts(&record.effective.hostname, domain, &addresses(endpoints), &extra, ipv6))
 }
 
+impl Inner {
+    /// Returns whether a reboot has erased any of a container's secrets.
+    pub(crate) fn lacks_secrets(&self, record: &Record) -> bool {
+        self.missing_secrets(record).next().is_some()
+    }
+
+    /// Stores those of `files` that the container lacks. They must be the files that it was created with.
+    pub(crate) fn restore_secrets(&self, record: &Record, files: &[FileMount]) -> Result<()> {
+        for (index, path) in self.missing_secrets(record) {
+            if let Some(FileContent::Inline(bytes)) = files.get(index).map(|file| &file.content) {
+                self.secrets.make(&record.id)?;
+                Replace::PRIVATE.durable(false).write(&path, bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn missing_secrets<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = (usize, PathBuf)> + 'a {
+        let in_memory = record
+            .spec
+            .files
+            .iter()
+            .enumerate()
+            .filter(|(_, file)| file.secret && matches!(file.content, FileContent::Inline(_)));
+        let paths = in_memory.map(|(index, _)| (index, self.secrets.dir(&record.id).join(format!("{index}.content"))));
+        paths.filter(|(_, path)| !path.exists())
+    }
+}
+
 /// Returns secrets and configs as mounts, with the requested owner and mode.
 pub(super) fn ready_files(engine: &Inner, record: &Record) -> Result<Vec<ReadyMount>> {
     let mut mounts = Vec::new();
@@ -107,7 +137,7 @@ pub(super) fn ready_files(engine: &Inner, record: &Record) -> Result<Vec<ReadyMo
             fs_err::write(&path, bytes)?;
         } else if !path.exists() {
             return Err(EngineError::Conflict(format!(
-                "the content of {:?} was only kept in memory and is lost: create the container again",
+                "secret {:?} was only kept in memory and is not available since the reboot: wait until a manager is reachable, or recreate the container if it is not part of a service",
                 file.source
             )));
         }
@@ -127,16 +157,30 @@ pub(super) fn ready_files(engine: &Inner, record: &Record) -> Result<Vec<ReadyMo
 }
 
 /// Copies the image's contents at `target` into an empty volume.
-pub(super) async fn populate(engine: &Inner, record: &Record, target: &str, volume: &Path) -> Result<()> {
+pub(super) async fn populate(
+    engine: &Inner,
+    record: &Record,
+    target: &str,
+    volume: &Path,
+    first: FirstCopy,
+) -> Result<()> {
     let root = engine.options.images.mount(record.id.as_str(), false).await?;
+    let is_temporary = record.spec.auto_remove
+        && record.mounts.iter().any(|planned| planned.anonymous && planned.mount.target == target);
     let (target, volume) = (target.to_owned(), volume.to_owned());
     let copy = move || -> std::io::Result<()> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let dir = rustix::fs::openat2(&root, target.as_str(), flags, Mode::empty(), ResolveFlags::IN_ROOT)?;
         // The mount is not attached anywhere, so only a path through the descriptor reaches it.
         let from = PathBuf::from(format!("/proc/self/fd/{}/.", dir.as_raw_fd()));
-        copy_dir(&from, &volume)?;
-        like(&from, &volume, &fs_err::metadata(&from)?)
+        let meta = fs_err::metadata(&from)?;
+        if fs_err::read_dir(&from)?.next().is_some() {
+            copy_dir(&from, first.stage()?)?;
+            // The owner must be right even if the daemon dies after the commit, which changes the times again.
+            like(&from, &volume, &meta)?;
+            first.commit(!is_temporary)?;
+        }
+        like(&from, &volume, &meta)
     };
     Ok(blocking(copy).await?)
 }

@@ -7,6 +7,7 @@ use std::{
 
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind, VolumeSpec};
+use hoist_toolbox::blocking;
 
 use super::run_as::{self, Opened};
 use crate::events::{Actor, Told};
@@ -201,8 +202,11 @@ pub(super) async fn ready(
                     ("read/write", if mount.read_only { "false" } else { "true" }),
                 ];
                 engine.events.publish("volume", "mount", actor(&source, &seen));
-                if !mount.no_copy && root.is_dir(&target) && is_empty(&path) {
-                    super::files::populate(engine, record, &target, &path).await?;
+                // Containers that copy nothing wait here too, so that they never see a part of the files.
+                let (store, name) = (volumes.clone(), source.clone());
+                let first = blocking(move || store.first_copy(&name)).await?;
+                if let Some(first) = first.filter(|_| !mount.no_copy && root.is_dir(&target)) {
+                    super::files::populate(engine, record, &target, &path, first).await?;
                 }
                 if let Some(sub) = mount.subpath.as_deref().filter(|sub| !sub.is_empty()) {
                     path = hoist_volume::subpath(&path, sub)?;
@@ -270,10 +274,6 @@ fn from_host(mount: &Mount, source: String, target: String, root: &Union) -> Res
         fs_err::create_dir_all(&path)?;
     }
     Ok(ReadyMount::Bind { source: path, target, options: bind_options(mount) })
-}
-
-fn is_empty(dir: &Path) -> bool {
-    std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 fn bind_options(mount: &Mount) -> BindOptions {

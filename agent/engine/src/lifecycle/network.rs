@@ -84,6 +84,35 @@ impl Inner {
         }
     }
 
+    /// Connects a starting container to its networks.
+    ///
+    /// A network of the cluster is removed from this machine some time after its last container has left, which may be just
+    /// now. It stays once the cluster has given the new container an address, so few attempts are needed.
+    pub(super) async fn attach_networks(
+        &self,
+        handle: &Handle,
+        record: &Record,
+        request: AttachRequest,
+    ) -> Result<(hoist_network::Attached, Vec<Network>)> {
+        const ATTEMPTS: u32 = 4;
+        let mut attempt = 1;
+        loop {
+            let mut request = request.clone();
+            let attached = async {
+                let networks = self.ask_wide(handle, record, &mut request.networks).await?;
+                Ok((self.options.networks.attach(handle.id.as_str(), request).await?, networks))
+            };
+            match attached.await {
+                Err(EngineError::Network(hoist_network::Error::NotFound(_)))
+                    if attempt < ATTEMPTS && self.wide().is_some() =>
+                {
+                    attempt += 1
+                }
+                result => return result,
+            }
+        }
+    }
+
     /// Requests addresses from the cluster for those networks that span machines. Returns all requested networks.
     pub(super) async fn ask_wide(
         &self,

@@ -37,6 +37,13 @@ pub(crate) async fn recover(engine: &Arc<Inner>) -> Result<()> {
                 ids.insert(id);
                 engine.registry.insert(Arc::new(handle));
             }
+            None if !is_unfinished(&entry.path()) => {
+                tracing::error!(
+                    path = %entry.path().display(),
+                    "cannot read a container's record, so it is not listed: repair container.json, or remove the directory"
+                );
+                ids.insert(id);
+            }
             None => {
                 tracing::info!(container = %id, "removing a container whose creation or removal was interrupted");
                 let _ = engine.options.images.remove_snapshot(id.as_str()).await;
@@ -74,6 +81,18 @@ pub(crate) async fn recover(engine: &Arc<Inner>) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns whether a directory is what an interrupted creation or removal leaves behind: one without a record, or with
+/// half a record of a container that never ran. Anything else may be the only copy of someone's data.
+fn is_unfinished(dir: &Path) -> bool {
+    let has = |name: &str| dir.join(name).try_exists().unwrap_or(true);
+    let is_truncated = |bytes: Vec<u8>| serde_json::from_slice::<serde_json::Value>(&bytes).is_err();
+    // Docker keeps its containers in directories with the same names.
+    if has("config.v2.json") || has("hostconfig.json") {
+        return false;
+    }
+    !has("container.json") || !has("state.json") && std::fs::read(dir.join("container.json")).is_ok_and(is_truncated)
 }
 
 /// Loads a container's record; returns `None` if there is no valid one.
@@ -140,6 +159,9 @@ async fn settle(engine: &Arc<Inner>, handle: &Arc<Handle>) -> Result<()> {
     let record = handle.record();
     match handle.status() {
         Status::Running | Status::Paused => {
+            // The run root does not survive a reboot.
+            let interrupted = !handle.run_dir.exists();
+            handle.note(|cell| cell.state.interrupted = interrupted);
             let exit = engine.exit_of(handle).await;
             return engine.ended(handle, exit).await;
         }
@@ -154,6 +176,8 @@ async fn settle(engine: &Arc<Inner>, handle: &Arc<Handle>) -> Result<()> {
     }
     let restarting = handle.status() == Status::Restarting;
     let again = match record.spec.restart {
+        // A task that was stopped here may be running on another node by now.
+        _ if record.is_of_task() => restarting,
         RestartPolicy::Always | RestartPolicy::UnlessStopped => {
             let state = handle.cell().state.clone();
             state.started_at.is_some() && wants_restart(record.spec.restart, &state, 0)

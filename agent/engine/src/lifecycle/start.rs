@@ -99,6 +99,7 @@ impl Inner {
                     state.error.clear();
                     state.oom_killed = false;
                     state.stopped_by_hand = false;
+                    state.interrupted = false;
                     state.health = record.effective.healthcheck.is_some().then(Health::default);
                     cell.stopping = false;
                     cell.care = care.clone();
@@ -148,9 +149,8 @@ impl Inner {
         let image = Union::new(snapshot.lower.clone());
         let attach = async {
             self.tell_connected(handle, &self.nominal(&record.spec.network_mode).await);
-            let Some(mut request) = network::attach_request(record)? else { return Ok((None, Vec::new())) };
-            let networks = self.ask_wide(handle, record, &mut request.networks).await?;
-            let attached = self.options.networks.attach(handle.id.as_str(), request).await?;
+            let Some(request) = network::attach_request(record)? else { return Ok((None, Vec::new())) };
+            let (attached, networks) = self.attach_networks(handle, record, request).await?;
             self.tell_connected(handle, &networks);
             Ok::<_, EngineError>((Some(attached.sandbox.path), attached.endpoints))
         };

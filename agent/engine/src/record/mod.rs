@@ -44,3 +44,11 @@ pub(crate) struct PlannedMount {
     /// Whether the volume was created for this container.
     pub anonymous: bool,
 }
+
+impl Record {
+    /// Returns whether the container runs a task, so that the node's agent decides when it starts.
+    pub(crate) fn is_of_task(&self) -> bool {
+        // Not the effective labels: an image that was committed from a task's container has this one too.
+        self.spec.labels.contains_key(hoist_proto::label::TASK)
+    }
+}

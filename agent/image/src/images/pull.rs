@@ -32,9 +32,7 @@ impl Images {
         {
             return Ok(image);
         }
-        if options.policy == PullPolicy::Never {
-            return Err(Error::NotFound(reference.familiar()));
-        }
+
         if let Some(id) = &options.id {
             if let Some(image) = self.have_id(id, &reference).await? {
                 return Ok(image);
@@ -46,6 +44,10 @@ impl Images {
                     tracing::info!(image = %reference.familiar(), %error, "cannot fetch the image from other nodes")
                 }
             }
+        }
+        // A copy from another node is not a pull: the cluster has the image.
+        if options.policy == PullPolicy::Never {
+            return Err(Error::NotFound(reference.familiar()));
         }
         if let Some(image) = self.pull_builtin(&reference).await? {
             return Ok(image);

@@ -7,7 +7,8 @@ use std::os::fd::AsFd;
 
 use super::{Core, Kind, Live, overlay::Tunnel, refused};
 use crate::error::Error;
-use crate::firewall::{Balancer, MeshForward, Virtual};
+use crate::firewall::{Balancer, Connections, MeshForward, Virtual};
+use crate::model::{Endpoint, Peer};
 use crate::netlink::Refusal;
 use crate::netns;
 
@@ -15,25 +16,50 @@ impl Core {
     /// Updates the members behind the virtual addresses of these services, in all containers of the network.
     pub(super) fn balance(&mut self, network: &str, services: &BTreeSet<String>) -> Result<(), Error> {
         let Some(tunnel) = self.tunnel_of(network) else { return Ok(()) };
-        let virtuals: Vec<Virtual> = services.iter().flat_map(|id| virtuals(tunnel, id)).collect();
+        let backends: Vec<Backends> = services.iter().filter_map(|id| Backends::of(tunnel, id)).collect();
         let ports: Vec<MeshForward> = services.iter().flat_map(|id| mesh_forwards(tunnel, id)).collect();
         let published = if ports.is_empty() { Ok(()) } else { self.change_mesh_ports(ports, &[]) };
-        published.and(self.everywhere(network, |balancer| balancer.set(&virtuals), virtuals.is_empty()))
+        published.and(self.everywhere(
+            network,
+            |balancer, own| balancer.set(&virtuals(&backends, own)),
+            backends.is_empty(),
+        ))
+    }
+
+    /// Makes the kernel forget the balanced connections to these members. Their next packets go to another member, which
+    /// resets them, instead of waiting for a machine that is gone.
+    pub(super) fn reset_connections_to(&mut self, network: &str, members: &[IpAddr]) {
+        if members.is_empty() {
+            return;
+        }
+        let on_network = self
+            .containers
+            .values()
+            .filter(|held| held.record.endpoints.iter().any(|endpoint| endpoint.network == network));
+        let namespaces = on_network.filter_map(|held| held.live.as_ref());
+        let in_containers = namespaces.map(|live| netns::within(live.namespace.as_fd(), Connections::open));
+        // The machine's own namespace has the connections of the routing mesh.
+        for connections in in_containers.chain([Connections::open()]) {
+            if let Err(error) = connections.and_then(|mut connections| Ok(connections.forget_answered_by(members)?)) {
+                tracing::warn!(%error, "cannot reset the connections to a task on a node that is down");
+            }
+        }
     }
 
     /// Removes these virtual addresses.
     pub(super) fn unbalance(&mut self, network: &str, addresses: &[IpAddr]) -> Result<(), Error> {
-        self.everywhere(network, |balancer| balancer.remove(addresses), addresses.is_empty())
+        self.everywhere(network, |balancer, _| balancer.remove(addresses), addresses.is_empty())
     }
 
     /// Sets all virtual addresses of a network, for a container that has joined it.
     pub(super) fn balance_all(&mut self, container: &str, network: &str) -> Result<(), Error> {
         let Some(tunnel) = self.tunnel_of(network) else { return Ok(()) };
-        let virtuals: Vec<Virtual> = tunnel.services.keys().flat_map(|id| virtuals(tunnel, id.as_str())).collect();
-        if virtuals.is_empty() {
-            return Ok(());
-        }
-        let Some(live) = self.containers.get_mut(container).and_then(|held| held.live.as_mut()) else { return Ok(()) };
+        let backends: Vec<Backends> =
+            tunnel.services.keys().filter_map(|id| Backends::of(tunnel, id.as_str())).collect();
+        let Some(held) = self.containers.get_mut(container).filter(|_| !backends.is_empty()) else { return Ok(()) };
+        let Some(live) = &mut held.live else { return Ok(()) };
+        let own = held.record.endpoints.iter().find(|endpoint| endpoint.network == network);
+        let virtuals = virtuals(&backends, &own.map(addresses).unwrap_or_default());
         change(live, |balancer| balancer.set(&virtuals))
             .map_err(refused(format!("balance virtual addresses in container {container}")))
     }
@@ -45,12 +71,12 @@ impl Core {
         }
     }
 
-    /// Does something in all containers of a network. Continues if it fails in one of them, and returns the first
-    /// error.
+    /// Does something in all containers of a network, with their addresses there. Continues if it fails in one of them,
+    /// and returns the first error.
     fn everywhere(
         &mut self,
         network: &str,
-        each: impl Fn(&mut Balancer) -> Result<(), Refusal>,
+        each: impl Fn(&mut Balancer, &[IpAddr]) -> Result<(), Refusal>,
         nothing: bool,
     ) -> Result<(), Error> {
         if nothing {
@@ -58,12 +84,10 @@ impl Core {
         }
         let mut result = Ok(());
         for (container, held) in &mut self.containers {
-            if !held.record.endpoints.iter().any(|endpoint| endpoint.network == network) {
-                continue;
-            }
+            let Some(own) = held.record.endpoints.iter().find(|endpoint| endpoint.network == network) else { continue };
             let Some(live) = &mut held.live else { continue };
-            let changed =
-                change(live, &each).map_err(refused(format!("balance virtual addresses in container {container}")));
+            let changed = change(live, |balancer| each(balancer, &addresses(own)))
+                .map_err(refused(format!("balance virtual addresses in container {container}")));
             result = result.and(changed);
         }
         result
@@ -95,14 +119,47 @@ fn mesh_forwards<'a>(tunnel: &'a Tunnel, service: &str) -> impl Iterator<Item = 
     })
 }
 
-/// Returns a service's virtual addresses, each with those of its serving peers of the same family.
-fn virtuals<'a>(tunnel: &'a Tunnel, service: &str) -> impl Iterator<Item = Virtual> + 'a {
-    let serving = tunnel.serving.get(service).into_iter().flatten();
-    let backends: Vec<IpAddr> =
-        serving.filter_map(|id| tunnel.peers.get(id)).flat_map(|peer| peer.addresses.iter().copied()).collect();
-    let addresses = tunnel.services.get(service).into_iter().flat_map(|service| &service.addresses);
-    addresses.map(move |address| Virtual {
-        address: *address,
-        backends: backends.iter().copied().filter(|backend| backend.is_ipv6() == address.is_ipv6()).collect(),
-    })
+/// The members behind a service's virtual addresses.
+struct Backends {
+    virtual_addresses: Vec<IpAddr>,
+    /// Those that serve, or else those that are starting.
+    available: Vec<IpAddr>,
+    /// The others, if none is available.
+    unhealthy: Vec<IpAddr>,
+}
+
+impl Backends {
+    /// Returns `None` for a service without virtual addresses.
+    fn of(tunnel: &Tunnel, service: &str) -> Option<Self> {
+        let virtual_addresses = tunnel.services.get(service)?.addresses.clone();
+        let select = |members: Option<&BTreeSet<String>>, wanted: fn(&Peer) -> bool| -> Vec<IpAddr> {
+            let peers = members.into_iter().flatten().filter_map(|id| tunnel.peers.get(id));
+            peers.filter(|peer| wanted(peer)).flat_map(|peer| peer.addresses.iter().copied()).collect()
+        };
+        let mut available = select(tunnel.serving.get(service), |_| true);
+        if available.is_empty() {
+            available = select(tunnel.idle.get(service), |peer| peer.starting);
+        }
+        let unhealthy = if available.is_empty() { select(tunnel.idle.get(service), |_| true) } else { Vec::new() };
+        (!virtual_addresses.is_empty()).then_some(Self { virtual_addresses, available, unhealthy })
+    }
+}
+
+/// Returns the virtual addresses as the container with the addresses `own` sees them. An unhealthy member reaches itself
+/// by its service's name, or a health check that uses this name could never pass again.
+fn virtuals(services: &[Backends], own: &[IpAddr]) -> Vec<Virtual> {
+    let mut virtuals = Vec::new();
+    for service in services {
+        let backends = service.available.iter().chain(service.unhealthy.iter().filter(|member| own.contains(member)));
+        virtuals.extend(service.virtual_addresses.iter().map(|address| Virtual {
+            address: *address,
+            backends: backends.clone().copied().filter(|backend| backend.is_ipv6() == address.is_ipv6()).collect(),
+        }));
+    }
+    virtuals
+}
+
+fn addresses(endpoint: &Endpoint) -> Vec<IpAddr> {
+    let (v4, v6) = (endpoint.ipv4.map(|(address, _)| address.into()), endpoint.ipv6.map(|(address, _)| address.into()));
+    v4.into_iter().chain(v6).collect()
 }

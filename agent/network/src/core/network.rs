@@ -174,7 +174,7 @@ impl Core {
 
     /// Returns the subnets that a new one must not overlap. Routes over Hoist's bridges are omitted, as they belong to
     /// its networks.
-    pub(super) fn taken(&mut self, bridge: &str) -> Result<Taken, Error> {
+    pub(crate) fn taken(&mut self, bridge: &str) -> Result<Taken, Error> {
         let action = || "read the host's routes";
         let (mut taken, mut bridges, mut names) = (Taken::default(), HashSet::new(), HashSet::from([bridge]));
         for net in self.networks.values().filter(|n| !matches!(n.kind, Kind::Config)) {

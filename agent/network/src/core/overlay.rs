@@ -20,6 +20,7 @@ use crate::mac::MacAddress;
 use crate::model::{Network, Overlay, Peer};
 use crate::netlink::{Batch, Refusal, Rtnl};
 use crate::secure;
+use crate::secure::inner_mtu;
 use crate::settings::BridgeSettings;
 
 /// The size of the headers that VXLAN adds to a frame: Ethernet, IP, UDP and its own.
@@ -38,6 +39,8 @@ pub(super) struct Tunnel {
     pub(super) services: HashMap<ServiceId, VirtualService>,
     /// For each service, the ids of the peers that accept new connections.
     pub(super) serving: HashMap<String, BTreeSet<String>>,
+    /// For each service, the ids of its other peers.
+    pub(super) idle: HashMap<String, BTreeSet<String>>,
     /// The entries that the kernel has.
     told: Told,
 }
@@ -86,6 +89,8 @@ fn as_peer(service: &VirtualService) -> Peer {
         service: None,
         via: None,
         serving: true,
+        starting: false,
+        lost: false,
     }
 }
 
@@ -111,8 +116,9 @@ impl Tunnel {
             changes.machines.come.push(machine);
         }
         self.told.come(&peer, &mut changes.steps);
-        if let Some(service) = peer.service.as_ref().filter(|_| peer.serving) {
-            self.serving.entry(service.clone()).or_default().insert(peer.id.clone());
+        if let Some(service) = &peer.service {
+            let members = if peer.serving { &mut self.serving } else { &mut self.idle };
+            members.entry(service.clone()).or_default().insert(peer.id.clone());
             changes.unbalanced.insert(service.clone());
         }
         self.peers.insert(peer.id.clone(), peer);
@@ -125,12 +131,13 @@ impl Tunnel {
         }
         changes.machines.gone.extend(self.encrypted_machine(peer).map(|(key, _)| key));
         self.told.go(peer, &mut changes.steps);
+        let members = if peer.serving { &mut self.serving } else { &mut self.idle };
         if let Some(service) = &peer.service
-            && let Some(serving) = self.serving.get_mut(service)
-            && serving.remove(&peer.id)
+            && let Some(ids) = members.get_mut(service)
+            && ids.remove(&peer.id)
         {
-            if serving.is_empty() {
-                self.serving.remove(service);
+            if ids.is_empty() {
+                members.remove(service);
             }
             changes.unbalanced.insert(service.clone());
         }
@@ -228,7 +235,7 @@ impl Core {
         };
         // A user who sets an MTU may know that a later part of the path has a smaller one.
         if !network.spec.options.contains_key("com.docker.network.driver.mtu") {
-            settings.mtu = Some(settings.mtu.unwrap_or(outer).min(outer.saturating_sub(around)));
+            settings.mtu = Some(settings.mtu.unwrap_or(outer).min(inner_mtu(outer, around)));
         }
         Ok(())
     }
@@ -286,7 +293,7 @@ impl Core {
         batch.set_up(&name);
         self.rtnl.send(batch).map_err(refused_batch(action()))?;
         let (services, serving) = (HashMap::new(), HashMap::new());
-        Ok(Tunnel { index, bridge, peers: HashMap::new(), services, serving, told })
+        Ok(Tunnel { index, bridge, peers: HashMap::new(), services, serving, idle: HashMap::new(), told })
     }
 
     pub(super) fn remove_tunnel(&mut self, network: &Network) -> Result<(), Error> {
@@ -305,7 +312,7 @@ impl Core {
         let Self { networks, rtnl, directory, secure, .. } = self;
         let tunnel = tunnel(networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
         let mut changes = Changes::default();
-        let (mut machines, mut lost) = (Vec::new(), Vec::new());
+        let (mut machines, mut lost, mut unreachable) = (Vec::new(), Vec::new(), Vec::new());
         for id in gone {
             if let Some(peer) = tunnel.peers.remove(id) {
                 lost.extend(machine(&peer));
@@ -317,6 +324,9 @@ impl Core {
                 continue;
             }
             machines.extend(machine(&peer));
+            if peer.lost && peer.node.is_some() {
+                unreachable.extend(&peer.addresses);
+            }
             if let Some(before) = tunnel.peers.remove(&peer.id) {
                 lost.extend(machine(&before).filter(|before| machine(&peer) != Some(*before)));
                 tunnel.withdraw(&network, directory, &before, &mut changes);
@@ -329,7 +339,10 @@ impl Core {
             .map_err(refused(format!("change the members of network {} on other machines", network.spec.name)));
         let told = met.and(told);
         let told = told.and(self.change_machines(&network, &machines, &lost));
-        told.and(self.balance(&network.id, &changes.unbalanced))
+        let told = told.and(self.balance(&network.id, &changes.unbalanced));
+        // After the balancing, so that the next packets of these connections go elsewhere.
+        self.reset_connections_to(&network.id, &unreachable);
+        told
     }
 
     pub(crate) fn replace_peers(&mut self, name: &str, all: Vec<Peer>) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! Removes the kernel's records of UDP connections.
+//! Removes the kernel's records of connections whose destination is gone.
 //!
 //! The kernel decides only once per connection where its packets go. Datagrams between the same two ports are one
 //! connection as long as they continue. So a client that keeps sending while a container is replaced would always be
@@ -6,14 +6,19 @@
 //! withdrawn.
 
 use std::io;
+use std::net::IpAddr;
 
-use crate::netlink::{Attributes, Batch, Family, Refusal, Socket, attributes};
+use crate::netlink::{Attributes, Batch, Family, Refusal, Socket, attributes, read_address};
 
 const SUBSYSTEM: u16 = (libc::NFNL_SUBSYS_CTNETLINK as u16) << 8;
 const GET: u16 = 1;
 const DELETE: u16 = 2;
 
 const TUPLE_ORIGINAL: u16 = 1;
+const TUPLE_REPLY: u16 = 2;
+const TUPLE_ADDRESSES: u16 = 1;
+const SOURCE_V4: u16 = 1;
+const SOURCE_V6: u16 = 3;
 const TUPLE_PROTOCOL: u16 = 2;
 const PROTOCOL_NUMBER: u16 = 1;
 const DESTINATION_PORT: u16 = 3;
@@ -30,6 +35,16 @@ impl Connections {
 
     /// Removes the records of all UDP connections to these ports.
     pub(crate) fn forget_udp(&mut self, ports: &[u16]) -> Result<(), Refusal> {
+        self.forget(|original, _| udp_destination(original).is_some_and(|port| ports.contains(&port)))
+    }
+
+    /// Removes the records of all connections whose replies come from these addresses.
+    pub(crate) fn forget_answered_by(&mut self, addresses: &[IpAddr]) -> Result<(), Refusal> {
+        self.forget(|_, reply| source(reply).is_some_and(|address| addresses.contains(&address)))
+    }
+
+    /// Removes the records whose original and reply tuples match.
+    fn forget(&mut self, matches: impl Fn(&[u8], &[u8]) -> bool) -> Result<(), Refusal> {
         let mut found: Vec<(u8, Vec<u8>)> = Vec::new();
         let body = |family: u8| [family, libc::NFNETLINK_V0 as u8, 0, 0];
         self.0.dump(
@@ -38,9 +53,9 @@ impl Connections {
             |out| out.extend_from_slice(&body(libc::AF_UNSPEC as u8)),
             |_, answer| {
                 let Some((family, rest)) = answer.first().zip(answer.get(4..)) else { return };
-                let original = attributes(rest).find(|(kind, _)| *kind == TUPLE_ORIGINAL);
-                if let Some((_, tuple)) = original
-                    && udp_destination(tuple).is_some_and(|port| ports.contains(&port))
+                let tuple = |wanted: u16| attributes(rest).find(|(kind, _)| *kind == wanted).map(|(_, tuple)| tuple);
+                if let Some((tuple, reply)) = tuple(TUPLE_ORIGINAL).zip(tuple(TUPLE_REPLY))
+                    && matches(tuple, reply)
                 {
                     found.push((*family, tuple.to_vec()));
                 }
@@ -71,4 +86,10 @@ fn udp_destination(tuple: &[u8]) -> Option<u16> {
         return None;
     }
     value(DESTINATION_PORT)?.first_chunk().map(|port| u16::from_be_bytes(*port))
+}
+
+/// Returns the source address of a tuple.
+fn source(tuple: &[u8]) -> Option<IpAddr> {
+    let (_, addresses) = attributes(tuple).find(|(kind, _)| *kind == TUPLE_ADDRESSES)?;
+    read_address(attributes(addresses).find(|(kind, _)| matches!(*kind, SOURCE_V4 | SOURCE_V6))?.1)
 }

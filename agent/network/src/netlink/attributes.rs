@@ -86,7 +86,7 @@ pub(super) fn read_ne32(value: &[u8]) -> Option<u32> {
 }
 
 /// Reads an address, whose family follows from its length.
-pub(super) fn read_address(value: &[u8]) -> Option<IpAddr> {
+pub(crate) fn read_address(value: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(value).ok().map(IpAddr::from);
     v4.or_else(|| <[u8; 16]>::try_from(value).ok().map(IpAddr::from))
 }

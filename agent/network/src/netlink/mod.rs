@@ -17,7 +17,7 @@ mod socket;
 mod tests;
 mod watch;
 
-pub(crate) use attributes::{Attributes, attributes};
+pub(crate) use attributes::{Attributes, attributes, read_address};
 pub(crate) use generic::Generic;
 pub(crate) use link::{IpVlanFlags, IpVlanMode, MacvlanMode, Overlaid, OverlaidLink, VethEnd};
 pub(crate) use rtnl::Rtnl;

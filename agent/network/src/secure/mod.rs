@@ -31,6 +31,15 @@ const AROUND_IPV6: u32 = 40 + 8 + 32;
 /// The interface's name in the tunnel's namespace.
 const LINK: &str = "wg0";
 
+/// Returns the MTU inside a tunnel whose headers have this size.
+///
+/// The kernel turns IPv6 off on links below 1280 bytes. So on a narrow path, such as a VPN, the tunnel keeps that size,
+/// and relies on fragments and on the discovery of the path's MTU for the largest packets.
+pub(crate) fn inner_mtu(outer: u32, headers: u32) -> u32 {
+    const IPV6_MINIMUM: u32 = 1280;
+    outer.saturating_sub(headers).max(IPV6_MINIMUM)
+}
+
 /// Returns by how much the tunnel reduces the MTU, if packets are sent from this address.
 pub(crate) fn around(local: IpAddr) -> u32 {
     if local.is_ipv6() { AROUND_IPV6 } else { AROUND_IPV4 }
@@ -163,7 +172,7 @@ impl Secure {
         })?;
         let mut batch = Batch::default();
         batch.no_automatic_ipv6(LINK);
-        batch.set_mtu(LINK, ends.outer_mtu.saturating_sub(around(ends.local)));
+        batch.set_mtu(LINK, inner_mtu(ends.outer_mtu, around(ends.local)));
         batch.add_address(index, self.own.inner().into(), 128);
         batch.set_up(LINK);
         self.rtnl.send(batch).map_err(|(_, refusal)| taken(refusal.into(), ends.port))?;

@@ -57,6 +57,8 @@ fn peer(name: &str, node: &str, key: Option<NodeKey>, last: u8) -> Peer {
         service: None,
         via: None,
         serving: true,
+        starting: false,
+        lost: false,
     }
 }
 

@@ -42,6 +42,8 @@ fn a_machine(node: &str, own: &str) -> Peer {
         service: None,
         via: Some(own.parse().unwrap()),
         serving: false,
+        starting: false,
+        lost: false,
     }
 }
 
@@ -56,6 +58,8 @@ fn task(name: &str, node: Option<(&str, &str)>, address: &str) -> Peer {
         service: Some(WEB.into()),
         via: node.map(|(_, via)| via.parse().unwrap()),
         serving: true,
+        starting: false,
+        lost: false,
     }
 }
 

@@ -47,6 +47,8 @@ fn peer(name: &str, node: &str, last: u8) -> Peer {
         service: None,
         via: None,
         serving: true,
+        starting: false,
+        lost: false,
     }
 }
 
@@ -279,6 +281,8 @@ fn thousands_of_peers_come_and_go() {
                 service: None,
                 via: None,
                 serving: true,
+                starting: false,
+                lost: false,
             })
             .collect();
         let count = || run("bridge", "fdb show").lines().filter(|l| l.contains(" dst ")).count();

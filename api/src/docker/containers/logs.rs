@@ -40,12 +40,13 @@ pub async fn logs(
     if !options.stdout && !options.stderr {
         return Err(ApiError::bad_request("Bad parameters: you must choose at least one stream"));
     }
-    let container = state.engine.inspect(&id).await?;
-    let tty = container.spec.tty;
-    let details = match params.flag("details") {
-        true => Some(details(&state.engine.log_details(&id)?)),
-        false => None,
+    let (tty, attributes) = match state.engine.inspect(&id).await {
+        Ok(container) if params.flag("details") => (container.spec.tty, state.engine.log_details(&id)?),
+        Ok(container) => (container.spec.tty, Vec::new()),
+        // The log of a failed task outlives its container.
+        Err(error) => (state.engine.kept_log_has_tty(&id).ok_or(error)?, Vec::new()),
     };
+    let details = params.flag("details").then(|| details(&attributes));
     let form = Form { timestamps: params.flag("timestamps"), details };
     let mut lines = state.engine.logs(&id, options).await?;
     let is_cut = lines.is_cut;

@@ -66,17 +66,7 @@ pub async fn used_by(state: &State) -> Result<Vec<hoist_image::ContainerUse>, Ap
 
 /// Converts containers to the form that the image store needs.
 pub fn users(containers: Vec<hoist_engine::Container>) -> Vec<hoist_image::ContainerUse> {
-    containers
-        .into_iter()
-        .filter_map(|one| {
-            Some(hoist_image::ContainerUse {
-                image: one.image_id.parse().ok()?,
-                container: one.id.to_string(),
-                image_name: one.spec.image,
-                running: one.state.status.is_up(),
-            })
-        })
-        .collect()
+    containers.iter().filter_map(hoist_engine::Container::image_use).collect()
 }
 
 /// Publishes an event about an image without labels, for example after its removal.

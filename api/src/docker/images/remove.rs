@@ -1,7 +1,7 @@
 //! Adds and removes names of images, and prunes them.
 
 use axum::{Json, extract::State as With, http::StatusCode};
-use hoist_image::{PruneOptions, RemoveOptions, Removed};
+use hoist_image::{ContainerUse, PruneOptions, RemoveOptions, Removed};
 
 use super::{inspect::platforms, publish, publish_with, pull::reference, used_by};
 use crate::{State, dto::image as dto, error::ApiError, params::Params};
@@ -57,7 +57,7 @@ pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<dto:
         label: filters.get("label").to_vec(),
         label_not: filters.get("label!").to_vec(),
         until: filters.until(state.now())?,
-        used_by: used_by(&state).await?,
+        used_by: [used_by(&state).await?, needed_by_services(&state).await].concat(),
     };
     let report = state.engine.images().prune(options).await?;
     let removed = tell(&state, report.removed);
@@ -67,4 +67,15 @@ pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<dto:
         images_deleted: (!removed.is_empty()).then_some(removed),
         space_reclaimed: report.reclaimed,
     }))
+}
+
+/// Returns the images that services and jobs need, now or for a rollback, as if stopped containers used them.
+async fn needed_by_services(state: &State) -> Vec<ContainerUse> {
+    let mut uses = Vec::new();
+    for image_name in state.engine.resources_in_use().await.unwrap_or_default().images {
+        if let Ok(image) = state.engine.images().get(&image_name).await {
+            uses.push(ContainerUse { container: String::new(), image: image.id, image_name, running: false });
+        }
+    }
+    uses
 }

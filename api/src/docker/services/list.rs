@@ -86,12 +86,8 @@ pub fn status(service: &Service, tasks: &[Arc<Task>]) -> dto::ServiceStatus {
     let current = || tasks.iter().filter(|task| task.spec_hash == service.spec_hash);
     let job = service.spec.mode.is_job();
     let counted = |task: &&Arc<Task>| !job || task.spec_hash == service.spec_hash;
-    let running = tasks
-        .iter()
-        .filter(counted)
-        .filter(|task| task.status.state == TaskState::Running && task.desired == TaskState::Running)
-        .filter(|task| !task.status.is_coming_up())
-        .count();
+    let running =
+        tasks.iter().filter(counted).filter(|task| task.status.serves() && task.desired == TaskState::Running).count();
     let desired = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas as usize,
         ServiceMode::ReplicatedJob { total_completions, max_concurrent } => {
@@ -99,7 +95,10 @@ pub fn status(service: &Service, tasks: &[Arc<Task>]) -> dto::ServiceStatus {
             if max_concurrent == 0 { left } else { left.min(max_concurrent) }.max(running as u32) as usize
         }
         // There is already one for each suitable node; finished ones are not replaced.
-        ServiceMode::Global => tasks.iter().filter(|task| task.desired <= TaskState::Running).count(),
+        ServiceMode::Global => tasks
+            .iter()
+            .filter(|task| task.desired <= TaskState::Running && task.status.state != TaskState::Orphaned)
+            .count(),
         ServiceMode::GlobalJob => {
             current().filter(|task| task.desired <= TaskState::Running && !task.status.state.is_final()).count()
         }

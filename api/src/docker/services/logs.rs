@@ -147,7 +147,11 @@ impl Asked {
             Of::Service(id) => control.tasks_of(id),
             Of::Task(id) => control.task(id.as_str()).into_iter().map(Arc::new).collect(),
         };
-        tasks.sort_by_key(|task| task.meta.created);
+        // Tasks of a compose service may have used one container after the other; its log belongs to the last.
+        tasks.sort_by_key(|task| std::cmp::Reverse(task.meta.created));
+        let mut containers = BTreeSet::new();
+        tasks.retain(|task| task.status.container_id.clone().is_none_or(|id| containers.insert(id)));
+        tasks.reverse();
         tasks
     }
 
@@ -161,7 +165,7 @@ impl Asked {
                 let tty = task.spec.container.tty;
                 match elsewhere::lines(state, node, container, &self.options, tty).await {
                     Ok(lines) => lines,
-                    // The container was replaced, and its log was removed with it.
+                    // The container was removed with its log.
                     Err(error) if error.status == StatusCode::NOT_FOUND => return None,
                     Err(error) => streams::iter([Ok(unread(state, task, &error))]).boxed(),
                 }

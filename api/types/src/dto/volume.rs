@@ -18,6 +18,9 @@ pub struct Volume {
     /// Only in reports on disk usage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage_data: Option<UsageData>,
+    /// The name of its node, only in the list of all nodes' volumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -52,7 +52,7 @@ pub fn run(place: &Place, contexts: &Contexts, printer: Printer) -> Result<(), F
 }
 
 /// Unmounts everything below these directories. The pinned namespaces are elsewhere and are removed with the lab.
-fn unmount_under(dirs: &[&PathBuf]) -> io::Result<()> {
+pub(super) fn unmount_under(dirs: &[&PathBuf]) -> io::Result<()> {
     let text = fs_err::read_to_string("/proc/self/mountinfo")?;
     let mut points: Vec<PathBuf> = text
         .lines()

@@ -13,6 +13,7 @@ use hoist_cli_base::{
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
+use super::down::unmount_under;
 use super::state::{Node, Place};
 
 /// How long a daemon may take to shut down.
@@ -59,6 +60,21 @@ pub fn cut_power(place: &Place, node: &str) -> Result<(), Failure> {
         _ => {}
     }
     gone(&pids, PATIENCE)
+}
+
+/// Empties a machine's run root, which a real machine keeps in memory. The daemon's log stays.
+pub fn erase_memory(place: &Place, node: &str) -> io::Result<()> {
+    let root = place.run_root(node);
+    unmount_under(&[&root])?;
+    for entry in fs_err::read_dir(&root)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            fs_err::remove_dir_all(entry.path())?;
+        } else if entry.file_name() != "daemon.log" {
+            fs_err::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns all processes of a machine: those in its network, and their children.

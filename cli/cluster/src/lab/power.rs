@@ -15,6 +15,7 @@ pub fn kill(args: &KillArgs, mut state: State, printer: Printer) -> Result<(), F
             machine::kill_daemon(&state.place, &node.name)?;
         } else {
             machine::cut_power(&state.place, &node.name)?;
+            machine::erase_memory(&state.place, &node.name)?;
         }
         printer.line(&node.name)?;
     }

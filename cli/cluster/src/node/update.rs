@@ -1,14 +1,30 @@
 //! `hoist node update`
 
-use hoist_args::node::UpdateArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
-use serde_json::json;
+use std::time::Duration;
 
-use super::change;
+use hoist_args::node::UpdateArgs;
+use hoist_cli_base::{
+    Context, Exit, Outcome,
+    client::path_segment,
+    failure::Failure,
+    progress::{Board, Mode, Step},
+};
+use hoist_proto::spec::ActiveTask;
+use serde_json::{Value, json};
+
+use super::{change, path};
+
+const POLL: Duration = Duration::from_millis(200);
 
 /// Changes a node.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: UpdateArgs) -> Outcome {
+    let drains = args.availability.as_deref().is_some_and(|word| word.eq_ignore_ascii_case("drain"));
+    if args.wait && !drains {
+        return Err(Failure::usage("--wait needs --availability drain"));
+    }
+    // Asked before the drain stops them. Older daemons do not have this route.
+    let tasks = if drains { active_tasks(cx, &args.node).await.unwrap_or_default() } else { Vec::new() };
     change(cx, &args.node, |spec| {
         if let Some(word) = &args.availability {
             spec["Availability"] = word.as_str().into();
@@ -31,6 +47,45 @@ pub async fn run(cx: &Context, args: UpdateArgs) -> Outcome {
         Ok(())
     })
     .await?;
+    for ActiveTask { name, cannot_move } in tasks {
+        if let Some(why) = cannot_move {
+            cx.printer.warn(format!("{name} is stopped and cannot move to another node: {why}"));
+        }
+    }
+    if args.wait {
+        wait_until_empty(cx, &args.node).await?;
+    }
     cx.printer.line(&args.node)?;
     Ok(Exit::OK)
+}
+
+async fn active_tasks(cx: &Context, node: &str) -> Result<Vec<ActiveTask>, Failure> {
+    Ok(cx.client.get(format!("/hoist/v1/nodes/{}/tasks", path_segment(node))).read().await?)
+}
+
+async fn wait_until_empty(cx: &Context, node: &str) -> Result<(), Failure> {
+    let mut board = Board::new(cx.printer, Mode::Auto, "Draining");
+    let result = async {
+        loop {
+            let left = active_tasks(cx, node).await?.len();
+            board.set(
+                node,
+                node,
+                &format!("tasks left: {left}"),
+                if left == 0 { Step::Done } else { Step::Working },
+                None,
+            );
+            if left == 0 {
+                return Ok(());
+            }
+            if cx.client.get(path(node)).read::<Value>().await?["Status"]["State"] == "down" {
+                return Err(Failure::new(format!("node {node} is down, so its tasks may still be running")));
+            }
+            board.tick();
+            tokio::time::sleep(POLL).await;
+        }
+    }
+    .await;
+    board.finish();
+    result
 }

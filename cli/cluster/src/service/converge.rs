@@ -116,7 +116,10 @@ fn judge(service: &dto::Service, all: &[Task], current: &BTreeSet<String>, job: 
     let status = service.service_status.clone().unwrap_or_default();
     let mut look = Look::default();
     let mut newest: BTreeMap<(u32, &str), &Task> = BTreeMap::new();
-    for task in all.iter().filter(|task| current.contains(&task.id)).filter(wanted_now) {
+    // A task on a node that is down has a successor, or does not count.
+    for task in
+        all.iter().filter(|task| current.contains(&task.id) && task.status.state != "orphaned").filter(wanted_now)
+    {
         let place = newest.entry((task.slot, if task.slot == 0 { &task.node_id } else { "" })).or_insert(task);
         if task.created_at > place.created_at {
             *place = task;
@@ -142,7 +145,7 @@ fn judge(service: &dto::Service, all: &[Task], current: &BTreeSet<String>, job: 
             "" => state.to_owned(),
             err => format!("{state}: {err}"),
         };
-        if matches!(state, "failed" | "rejected" | "shutdown" | "orphaned") || (state == "complete" && !job) {
+        if matches!(state, "failed" | "rejected" | "shutdown") || (state == "complete" && !job) {
             let name = format!("{}.{name}", service.spec.name);
             look.dead = Some(format!("{name} has ended and is not restarted: {said}"));
         }

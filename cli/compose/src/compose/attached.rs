@@ -184,6 +184,7 @@ fn stop_request<'a>(context: &'a Context, project: &Project, timeout: Option<u64
     let options = StopOptions {
         services: project.services.keys().cloned().collect(),
         timeout: timeout.map(std::time::Duration::from_secs),
+        ..StopOptions::default()
     };
     let path = format!("/hoist/v1/projects/{}/stop", path_segment(&project.name));
     Ok(context.client.post(path).json(&options)?)

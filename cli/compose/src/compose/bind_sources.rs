@@ -1,10 +1,14 @@
-//! Warns about bind mounts whose source does not exist. The engine creates an empty directory for them, which is
-//! unexpected if a file name was mistyped.
+//! Checks the sources of bind mounts. The engine creates an empty directory for one that does not exist, which is
+//! unexpected if a file name was mistyped, or if the files are on another machine than the daemon.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use hoist_cli_base::Context;
+use hoist_cli_base::failure::Failure;
 use hoist_compose::model::{MountKind, Project};
+use hoist_convert::own_paths;
+use hoist_proto::spec::PathState;
 
 /// The sources that did not exist before the containers were created.
 pub struct Missing(Vec<PathBuf>);
@@ -27,6 +31,40 @@ impl Missing {
             context.printer.warn(format!("{shown} did not exist; created an empty directory"));
         }
     }
+}
+
+/// Refuses to mount files of the project that this machine has and the daemon's does not.
+///
+/// # Errors
+/// Names the first such path, unless its service is constrained to certain nodes, which may have it.
+pub async fn check_daemon(context: &Context, project: &Project) -> Result<(), Failure> {
+    let mut paths = own_paths(project);
+    paths.retain(|path| PathState::of(path) == PathState::Present);
+    if paths.is_empty() {
+        return Ok(());
+    }
+    // Daemons of earlier releases do not have this route.
+    let there: BTreeMap<String, PathState> =
+        context.client.post("/hoist/v1/paths").json(&paths)?.read().await.unwrap_or_default();
+    for service in project.services.values() {
+        let is_constrained = service.deploy.as_ref().is_some_and(|deploy| !deploy.placement.constraints.is_empty());
+        for path in service.volumes.iter().filter_map(|mount| mount.source.as_ref()) {
+            let mounts = format!("service {} mounts {}", service.name, shown(Path::new(path), &project.working_dir));
+            match there.get(path) {
+                Some(PathState::Missing) if !is_constrained => {
+                    return Err(Failure::new(format!("{mounts}, which is on this machine but not on the daemon's"))
+                        .hint(format!(
+                            "use configs or secrets, COPY the files into the image, or create {path} on that machine"
+                        )));
+                }
+                Some(PathState::Missing | PathState::Empty) => {
+                    context.printer.warn(format!("{mounts}, whose files are on this machine but not on the daemon's"))
+                }
+                Some(PathState::Present) | None => {}
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Formats a path as it probably is in the compose file.

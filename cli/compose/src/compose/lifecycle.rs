@@ -36,6 +36,8 @@ pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> Out
         volumes: down.volumes,
         remove_orphans: orphans.map_or(down.remove_orphans, |orphans| orphans == Orphans::Remove),
         known: known.project.as_ref().map(all_services),
+        inactive: known.inactive(),
+        volumes_in_use: known.project.as_ref().map(|project| project.volumes.keys().cloned().collect()),
         images: down.rmi.map(|which| match which {
             RmiChoice::All => ImageRemoval::All,
             RmiChoice::Local => ImageRemoval::Local,
@@ -81,7 +83,11 @@ pub async fn stop(context: &Context, args: &ProjectArgs, stop: &StopArgs) -> Out
     if args.dry_run {
         return say_dry(context, &known, &stop.services, "stop").await;
     }
-    let options = StopOptions { services: stop.services.clone(), timeout: stop.timeout.map(Duration::from_secs) };
+    let options = StopOptions {
+        services: stop.services.clone(),
+        inactive: known.inactive(),
+        timeout: stop.timeout.map(Duration::from_secs),
+    };
     if !only_providers(&known, &stop.services) {
         change(context, args, &known.name, "stop", &options).await?;
     }
@@ -98,6 +104,7 @@ pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> 
     }
     let options = StartOptions {
         services: start.services.clone(),
+        inactive: known.inactive(),
         wait: start.wait,
         wait_timeout: start.wait_timeout.map(Duration::from_secs),
     };
@@ -110,7 +117,7 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> Outcome {
     let known = project::known(context, args)?;
     known.check_services(context, &rm.services).await?;
     let which = if rm.services.is_empty() { Which::WithOneOff } else { Which::All };
-    let mut found = containers::list(context, &known.name, &rm.services, which).await?;
+    let mut found = known.containers(context, &rm.services, which).await?;
     found.retain(|container| rm.stop || !container.is_running());
     if found.is_empty() {
         context.printer.say("No stopped containers");
@@ -123,7 +130,13 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> Outcome {
     if !rm.force && !confirm(context, &format!("Going to remove {}", names.join(", ")))? {
         return Ok(Exit::FAILED);
     }
-    let options = RmOptions { services: rm.services.clone(), stop: rm.stop, volumes: rm.volumes, timeout: None };
+    let options = RmOptions {
+        services: rm.services.clone(),
+        inactive: known.inactive(),
+        stop: rm.stop,
+        volumes: rm.volumes,
+        timeout: None,
+    };
     change(context, args, &known.name, "rm", &options).await
 }
 
@@ -136,7 +149,7 @@ pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArg
     if let Some(project) = known.project.as_ref().filter(|_| !services.is_empty() && !restart.no_deps) {
         add_dependents(project, &mut services);
     }
-    let found = containers::list(context, &known.name, &services, Which::All).await?;
+    let found = known.containers(context, &services, Which::All).await?;
     if args.dry_run {
         return say_dry(context, &known, &services, "restart").await;
     }
@@ -172,7 +185,7 @@ pub async fn kill(context: &Context, args: &ProjectArgs, kill: &KillArgs) -> Out
     if args.dry_run {
         return say_dry(context, &known, &kill.services, "kill").await;
     }
-    let found = containers::list(context, &known.name, &kill.services, Which::Running).await?;
+    let found = known.containers(context, &kill.services, Which::Running).await?;
     each(context, args, "kill", &found, ("Killing", "Killed"), |container| {
         context.client.post(format!("/containers/{}/kill", path_segment(&container.id))).query("signal", &kill.signal)
     })
@@ -257,7 +270,7 @@ async fn engine_verb(
     if args.dry_run {
         return say_dry(context, &known, &flags.services, verb).await;
     }
-    let mut found = containers::list(context, &known.name, &flags.services, Which::Running).await?;
+    let mut found = known.containers(context, &flags.services, Which::Running).await?;
     found.retain(|container| container.state == state);
     each(context, args, verb, &found, words, |container| {
         context.client.post(format!("/containers/{}/{verb}", path_segment(&container.id)))
@@ -323,7 +336,7 @@ fn all_services(project: &Project) -> Vec<String> {
 
 /// Prints what a command would do to each container.
 async fn say_dry(context: &Context, known: &Known, services: &[String], verb: &str) -> Outcome {
-    for container in containers::list(context, &known.name, services, Which::All).await? {
+    for container in known.containers(context, services, Which::All).await? {
         context.printer.line(format!("{verb} container {} ({})", container.name(), container.state))?;
     }
     Ok(Exit::OK)

@@ -129,6 +129,23 @@ pub struct Known {
 }
 
 impl Known {
+    /// Returns the services whose profiles are not active. A command leaves them alone, unless it names them.
+    pub fn inactive(&self) -> Vec<String> {
+        self.project.iter().flat_map(|project| project.disabled_services.keys().cloned()).collect()
+    }
+
+    /// Returns the containers of these services, or of all but the inactive ones.
+    pub async fn containers(
+        &self,
+        context: &Context,
+        services: &[String],
+        which: containers::Which,
+    ) -> Result<Vec<containers::Container>, Failure> {
+        let (mut found, inactive) = (containers::list(context, &self.name, services, which).await?, self.inactive());
+        found.retain(|container| !services.is_empty() || !inactive.iter().any(|name| name == container.service()));
+        Ok(found)
+    }
+
     /// Refuses a service that is neither in the files nor has containers.
     pub async fn check_services(&self, context: &Context, services: &[String]) -> Result<(), Failure> {
         for service in services {

@@ -27,7 +27,7 @@ use serde_json::json;
 use super::{
     api_socket,
     args::{MakeArgs, ProjectArgs, RunArgs},
-    build, lifecycle, project, providers, up,
+    bind_sources, build, lifecycle, project, providers, up,
 };
 
 #[hoist_toolbox::boxed(local)]
@@ -48,6 +48,9 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Outc
     if args.dry_run {
         context.printer.line(format!("create container {} of service {}", container.name, flags.service))?;
         return Ok(Exit::OK);
+    }
+    if let Ok(chosen) = project.clone().with_services(std::slice::from_ref(&flags.service), Dependents::Alone) {
+        bind_sources::check_daemon(context, &chosen).await?;
     }
     bring_up_dependencies(context, args, flags, &project, service.depends_on.keys().cloned().collect()).await?;
     for network in &made.networks {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, credentials, failure::Failure, progress::Mode};
 use hoist_cli_engine::project_events;
 use hoist_compose::model::{Dependents, Project};
-use hoist_convert::{own_paths, read_files};
+use hoist_convert::{own_paths, project_inputs, read_files};
 use hoist_proto::spec::{Plan, ServiceReady, UpOptions, UpRequest};
 use hoist_toolbox::json;
 
@@ -13,7 +13,7 @@ use super::{
     api_socket,
     args::{CreateArgs, MakeArgs, ProjectArgs, ScaleArgs, UpArgs},
     attached::{self, Attached},
-    bind_sources::Missing,
+    bind_sources::{self, Missing},
     build, follow,
     project::{self, Orphans},
     providers, watch,
@@ -182,6 +182,10 @@ fn with_orphans(project: &Project, options: UpOptions) -> Result<UpOptions, Fail
 /// Returns the request to the daemon: the project's definition, and the details that only this machine knows.
 #[hoist_toolbox::boxed(local)]
 pub async fn request(context: &Context, project: &Project, options: UpOptions) -> Result<UpRequest, Failure> {
+    let dependents = if options.no_deps { Dependents::Alone } else { Dependents::WithDependencies };
+    if let Ok(chosen) = project.clone().with_services(&options.services, dependents) {
+        bind_sources::check_daemon(context, &chosen).await?;
+    }
     let mut project = project.clone();
     api_socket::apply(context, &mut project)?;
     let project = &project;
@@ -191,6 +195,7 @@ pub async fn request(context: &Context, project: &Project, options: UpOptions) -
         credentials: credentials_of(context, project)?,
         files: read_files(project).await,
         own_paths: own_paths(project),
+        inputs: Some(project_inputs(project)),
         ..UpRequest::default()
     })
 }

@@ -21,23 +21,27 @@ const LIST: List<'_> = List {
         ("Availability", "AVAILABILITY"),
         ("Group", "GROUP"),
         ("Status", "STATUS"),
+        ("Node", "NODE"),
     ],
     columns: "{{.Driver}}\t{{.Name}}",
     quiet: "{{.Name}}",
     may_cut: &["Mountpoint", "Labels"],
 };
 
+const ALL_NODES: List<'_> = List { columns: "{{.Driver}}\t{{.Name}}\t{{.Node}}", ..LIST };
+
 /// Lists volumes.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
-    let listed: VolumeList = cx.client.get("/volumes").query_opt("filters", filters(&args.filters)?).answer().await?;
+    let (path, list) = if args.all_nodes { ("/hoist/v1/volumes", ALL_NODES) } else { ("/volumes", LIST) };
+    let listed: VolumeList = cx.client.get(path).query_opt("filters", filters(&args.filters)?).answer().await?;
     for warning in listed.warnings.iter().flatten() {
         cx.printer.warn(warning);
     }
     let mut volumes = listed.volumes;
-    volumes.sort_by(|a, b| a.name.cmp(&b.name));
+    volumes.sort_by(|a, b| (&a.name, &a.node).cmp(&(&b.name, &b.node)));
     let rows = volumes.iter().map(row).collect();
-    LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
+    list.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
@@ -48,7 +52,7 @@ pub fn row(volume: &Volume) -> Row {
         Some(usage) => (usage.ref_count.to_string(), unit::format_bytes(usage.size.unsigned_abs())),
         None => ("N/A".to_owned(), "N/A".to_owned()),
     };
-    Row::new()
+    let row = Row::new()
         .set("Availability", "N/A")
         .set("Driver", volume.driver.clone())
         .set("Group", "N/A")
@@ -58,5 +62,9 @@ pub fn row(volume: &Volume) -> Row {
         .set("Name", volume.name.clone())
         .set("Scope", volume.scope.clone())
         .set("Size", size)
-        .set("Status", "N/A")
+        .set("Status", "N/A");
+    match &volume.node {
+        Some(node) => row.set("Node", node.clone()),
+        None => row,
+    }
 }

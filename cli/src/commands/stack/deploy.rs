@@ -37,8 +37,12 @@ pub async fn run(cx: &Context, args: DeployArgs) -> Outcome {
             }
         }
     }
-    let options =
-        UpOptions { remove_orphans: args.prune, with_registry_auth: args.with_registry_auth, ..UpOptions::default() };
+    let options = UpOptions {
+        remove_orphans: args.prune,
+        with_registry_auth: args.with_registry_auth,
+        stack: true,
+        ..UpOptions::default()
+    };
     if args.detach {
         return detached(cx, &project, options, args.quiet).await;
     }

@@ -1,10 +1,10 @@
 //! `down`: containers in reverse order of dependency, then networks, and volumes when asked.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use hoist_convert::pre_start;
 use hoist_proto::{
-    id::ServiceId,
+    id::{NodeId, ServiceId},
     spec::{ClusterNetwork, ClusterVolume, DownOptions, ImageRemoval, Lifecycle, NodeState, ProjectEvent, Service},
 };
 use hoist_store::{Index, Tx};
@@ -13,8 +13,9 @@ use tokio::sync::mpsc;
 use super::lifecycle::chosen;
 use crate::control::{
     Control, ControlError, EventStream,
-    watch::{Failure, Outcome, all_gone},
+    watch::{Failure, Outcome, all_gone, out_of_reach},
 };
+use crate::tasks::unreachable_hint;
 
 /// How long agents have to confirm that networks and volumes are removed, once the records are gone.
 const ACKNOWLEDGED: Duration = Duration::from_secs(30);
@@ -26,6 +27,8 @@ struct Going {
     /// `Network NAME`, `Volume NAME`: the removals that agents will report.
     resources: Vec<String>,
     images: Vec<String>,
+    /// What cannot be done, because a node is down.
+    unfinished: Vec<String>,
 }
 
 impl Control {
@@ -73,7 +76,7 @@ impl Control {
         for image in &going.images {
             self.remove_image(image, events).await;
         }
-        Ok(())
+        if going.unfinished.is_empty() { Ok(()) } else { Err(Failure(going.unfinished.join("\n"))) }
     }
 
     async fn remove_image(&self, image: &str, events: &mpsc::Sender<ProjectEvent>) {
@@ -97,7 +100,7 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, 
     let mut going = Going::default();
     let networks: Vec<_> = tx.networks().by(Index::Project, project).cloned().collect();
     let volumes: Vec<_> = tx.volumes().by(Index::Project, project).cloned().collect();
-    let services = match chosen(tx, project, &options.services) {
+    let services = match chosen(tx, project, &options.services, &[]) {
         // Volumes left by an earlier `down` are still a project.
         Err(ControlError::NoSuchProject(_)) if !networks.is_empty() || (options.volumes && !volumes.is_empty()) => {
             Vec::new()
@@ -106,12 +109,12 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, 
     };
     let key =
         |service: &Service| service.spec.compose.as_ref().map(|origin| origin.service.clone()).unwrap_or_default();
-    let is_orphan = |service: &Service| {
+    let stays = |service: &Arc<Service>| {
         let name = pre_start::owner(service).cloned().unwrap_or_else(|| key(service));
-        options.known.as_ref().is_some_and(|known| !known.contains(&name))
+        let is_orphan = options.known.as_ref().is_some_and(|known| !known.contains(&name));
+        is_orphan && !options.remove_orphans || options.services.is_empty() && options.inactive.contains(&name)
     };
-    let (staying, leaving): (Vec<_>, Vec<_>) =
-        services.into_iter().partition(|service| is_orphan(service) && !options.remove_orphans);
+    let (staying, leaving): (Vec<_>, Vec<_>) = services.into_iter().partition(stays);
     // Finish an earlier `down` that was interrupted.
     let unfinished: Vec<_> = tx
         .services()
@@ -122,6 +125,7 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, 
     going.services.extend(unfinished);
     for service in &leaving {
         going.services.insert(service.id.clone());
+        going.unfinished.extend(tx.tasks_of(&service.id).filter_map(|task| out_of_reach(tx, task)));
         match options.images {
             Some(ImageRemoval::All) => going.images.push(service.spec.task.container.image.clone()),
             Some(ImageRemoval::Local) if service.spec.task.container.image == format!("{project}-{}", key(service)) => {
@@ -146,11 +150,23 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, 
         tx.modify::<ClusterNetwork>(&network.id, |network| network.removing = true)?;
     }
     let staying_volume = |id| staying.iter().any(|service| service.spec.task.volumes.contains(id));
-    for volume in volumes.iter().filter(|volume| !staying_volume(&volume.id)) {
-        if options.volumes {
-            going.resources.push(format!("Volume {}", volume.spec.name));
-            tx.modify::<ClusterVolume>(&volume.id, |volume| volume.removing = true)?;
+    let is_in_use = |key: Option<&String>| {
+        options.volumes_in_use.as_ref().is_none_or(|keys| key.is_some_and(|key| keys.contains(key)))
+    };
+    for volume in
+        volumes.iter().filter(|volume| options.volumes && !staying_volume(&volume.id) && is_in_use(volume.key.as_ref()))
+    {
+        let is_down = |node: &&NodeId| tx.nodes().get(node).is_some_and(|node| node.status.state == NodeState::Down);
+        if let Some(node) = volume.nodes.iter().find(is_down) {
+            going.unfinished.push(format!(
+                "volume {} is kept, because it is on {}",
+                volume.spec.name,
+                unreachable_hint(tx, node)
+            ));
+            continue;
         }
+        going.resources.push(format!("Volume {}", volume.spec.name));
+        tx.modify::<ClusterVolume>(&volume.id, |volume| volume.removing = true)?;
     }
     Ok(going)
 }

@@ -18,8 +18,14 @@ use crate::control::{
     watch::{Failure, all_gone, all_stopped},
 };
 
-/// Returns the project's services of these names, with the steps that prepare them; all services when no name is given.
-pub(super) fn chosen(tables: &Tables, project: &str, names: &[String]) -> Result<Vec<Arc<Service>>, ControlError> {
+/// Returns the project's services of these names, with the steps that prepare them; all but the inactive ones when no name
+/// is given.
+pub(super) fn chosen(
+    tables: &Tables,
+    project: &str,
+    names: &[String],
+    inactive: &[String],
+) -> Result<Vec<Arc<Service>>, ControlError> {
     let all: Vec<Arc<Service>> = tables.services().by(Index::Project, project).cloned().collect();
     if all.is_empty() {
         return Err(ControlError::NoSuchProject(project.to_owned()));
@@ -32,7 +38,9 @@ pub(super) fn chosen(tables: &Tables, project: &str, names: &[String]) -> Result
         .into_iter()
         .filter(|service| service.spec.lifecycle != Lifecycle::Removed)
         .filter(|service| {
-            names.is_empty() || key(service).iter().chain(pre_start::owner(service)).any(|name| names.contains(name))
+            let is_in =
+                |list: &[String]| key(service).iter().chain(pre_start::owner(service)).any(|name| list.contains(name));
+            if names.is_empty() { !is_in(inactive) } else { is_in(names) }
         })
         .collect())
 }
@@ -83,7 +91,7 @@ impl Control {
             .inner
             .store
             .update(|tx| {
-                let mut services = chosen(tx, name, &options.services)?;
+                let mut services = chosen(tx, name, &options.services, &options.inactive)?;
                 services.retain(|service| !is_prepared(tx, service));
                 for service in &services {
                     tx.modify::<Service>(&service.id, |service| {
@@ -110,7 +118,7 @@ impl Control {
             .inner
             .store
             .update(|tx| {
-                let mut services = chosen(tx, name, &options.services)?;
+                let mut services = chosen(tx, name, &options.services, &options.inactive)?;
                 add_dependencies(tx, &mut services);
                 services.retain(|service| !is_prepared(tx, service));
                 for service in &services {
@@ -138,7 +146,7 @@ impl Control {
             .inner
             .store
             .update(|tx| {
-                let services = chosen(tx, name, &names)?;
+                let services = chosen(tx, name, &names, &[])?;
                 let mut scaled = Vec::new();
                 for service in &services {
                     let origin = service.spec.compose.as_ref();
@@ -179,7 +187,7 @@ impl Control {
             .inner
             .store
             .update(|tx| {
-                let services = chosen(tx, name, &options.services)?;
+                let services = chosen(tx, name, &options.services, &options.inactive)?;
                 let (mut going, mut running) = (BTreeSet::new(), Vec::new());
                 for service in services {
                     let stopped = tx.tasks_of(&service.id).all(|task| task.status.state.is_final());

@@ -63,6 +63,7 @@ impl Control {
             node: Some(self.inner.node.clone()),
             asked: Some(request.passed_by.clone().unwrap_or_else(|| self.inner.node.clone())),
             own_paths: request.own_paths,
+            inputs: request.inputs,
             ..Known::default()
         };
         for service in project.services.values() {

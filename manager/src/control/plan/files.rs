@@ -90,11 +90,12 @@ pub(super) fn unused(planner: &mut Planner<'_>) {
         }
     };
     let rewritten = |id| planner.planned.writes.services.iter().any(|service| service.id == id);
-    for service in tables.services().iter().filter(|service| !rewritten(service.id.clone())) {
-        note(&service.spec.task.container.files);
-    }
-    for service in &planner.planned.writes.services {
-        note(&service.spec.task.container.files);
+    let kept = tables.services().iter().filter(|service| !rewritten(service.id.clone())).map(|service| &**service);
+    for service in kept.chain(&planner.planned.writes.services) {
+        // A rollback needs those of the previous definition.
+        for spec in service.previous.as_deref().into_iter().chain([&service.spec]) {
+            note(&spec.task.container.files);
+        }
     }
     for task in tables.tasks().iter() {
         note(&task.spec.container.files);

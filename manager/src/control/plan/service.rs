@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use hoist_convert::DesiredService;
 use hoist_proto::{
     id::{NetworkId, ServiceId, VolumeId},
+    label::CONFIG_HASH,
     spec::{
-        FileContent, Lifecycle, Meta, Mount, MountKind, PlanAction, PullPolicy, ResourceKind, Service, ServiceMode,
-        ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
+        ContainerSpec, FileContent, Lifecycle, Meta, Mount, MountKind, PlanAction, PullPolicy, ResourceKind, Service,
+        ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
     },
 };
 
@@ -118,6 +119,13 @@ fn bind(
     spec.task.files_on = known.asked.clone().filter(|_| has_own);
     let options = planner.options;
     spec.task.renew_anon_volumes = options.renew_anon_volumes;
+    spec.task.replace_unhealthy = options.stack;
+    if let Some(origin) = &mut spec.compose {
+        origin.inputs.clone_from(&known.inputs);
+        if let ServiceMode::Replicated { replicas } = wanted.spec.mode {
+            origin.replicas_in_file = Some(replicas);
+        }
+    }
     spec.start_alone = options.no_deps;
     spec.stop_timeout = options.timeout;
     if let Some(pull) = options.pull {
@@ -167,7 +175,10 @@ fn one(planner: &mut Planner<'_>, wanted: &DesiredService, mut spec: ServiceSpec
     let hash = spec_hash(&spec);
     let changed = hash != there.spec_hash;
     if changed {
-        service.previous = Some(Box::new(there.spec.clone()));
+        // A release whose update is paused has failed, so a rollback still returns to the one before it.
+        if there.previous.is_none() || there.update.as_ref().is_none_or(|update| update.state != UpdateState::Paused) {
+            service.previous = Some(Box::new(with_exact_image(&there.spec, &tasks)));
+        }
         service.update = Some(UpdateStatus {
             state: UpdateState::Updating,
             // The write happens a little later; its time is what counts.
@@ -185,6 +196,27 @@ fn one(planner: &mut Planner<'_>, wanted: &DesiredService, mut spec: ServiceSpec
         planner.planned.writes.services.push(service.clone());
     }
     service
+}
+
+/// Returns a definition with the id of the image that its tasks run, because a build may have moved the name to another one.
+fn with_exact_image(spec: &ServiceSpec, tasks: &BTreeMap<u32, &Task>) -> ServiceSpec {
+    let mut spec = spec.clone();
+    let running = tasks
+        .values()
+        .find_map(|task| Some(TaskImage { id: task.status.image_id.as_ref()?.to_string(), node: task.node.clone()? }));
+    spec.task.image = spec.task.image.or(running);
+    spec
+}
+
+/// Names the settings of the container that differ, without their values: these may be passwords.
+fn changed_settings(before: &ContainerSpec, after: &ContainerSpec) -> Vec<String> {
+    let [before, after] = [before, after].map(|spec| {
+        let mut spec = spec.clone();
+        spec.labels.remove(CONFIG_HASH);
+        serde_json::to_value(spec).unwrap_or_default()
+    });
+    let keys = [&before, &after].into_iter().filter_map(|spec| spec.as_object()).flat_map(|spec| spec.keys());
+    keys.filter(|key| before[key] != after[key]).cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Returns why the service's containers are recreated, if they are. May increment `force_update`.
@@ -207,7 +239,9 @@ fn recreate_cause(
     let now = &there.spec.task;
     let hash = |spec: &ServiceSpec| spec.compose.as_ref().map(|origin| origin.config_hash.clone());
     if hash(spec) != hash(&there.spec) {
-        return Some("the configuration changed".into());
+        let settings = changed_settings(&now.container, &spec.task.container);
+        let details = if settings.is_empty() { String::new() } else { format!(": {}", settings.join(", ")) };
+        return Some(format!("the configuration changed{details}"));
     }
     if spec.task.networks != now.networks {
         return Some("a network changed".into());

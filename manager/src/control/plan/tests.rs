@@ -65,8 +65,8 @@ async fn only_what_changed_is_made_anew() {
     keep     network   demo_default  (it exists)
     keep     volume    demo_data     (it exists)
     keep     container demo-db-1     (it is up to date)
-    recreate container demo-web-1    (the configuration changed)
-    recreate container demo-web-2    (the configuration changed)
+    recreate container demo-web-1    (the configuration changed: image)
+    recreate container demo-web-2    (the configuration changed: image)
     ");
     world.run().await;
     // A new number of replicas is not a reason to recreate the existing ones.
@@ -297,7 +297,12 @@ secrets: {token: {file: ./token}}
     ");
     world.run().await;
     up("two").await;
-    assert_eq!(world.store.view(|t| t.secrets().len()), 1, "the old one is forgotten");
+    assert_eq!(world.store.view(|t| t.secrets().len()), 2, "a rollback needs the previous one");
+    for _ in 0..2 {
+        up("three").await;
+        world.run().await;
+    }
+    assert_eq!(world.store.view(|t| t.secrets().len()), 2, "the first one is forgotten");
 }
 
 #[tokio::test]

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use hoist_proto::spec::{
-    Constraint, EndpointMode, PublishMode, Rebalance, RestartCondition, ServiceSpec, UpdateConfig, VolumePolicy,
+    Constraint, EndpointMode, Exclusive, PublishMode, Rebalance, RestartCondition, ServiceSpec, UpdateConfig,
+    VolumePolicy,
 };
 
 use crate::control::ControlError;
@@ -26,6 +27,9 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ControlError> {
         return refuse(why);
     }
     if let Err(why) = VolumePolicy::of_labels(&spec.labels) {
+        return refuse(why);
+    }
+    if let Err(why) = Exclusive::of_labels(&spec.labels) {
         return refuse(why);
     }
     let job = spec.mode.is_job();

@@ -12,7 +12,11 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
-use crate::tasks::{self, Condition, Verdict, dependency_state, verdict};
+use super::steady::MOST_ENDS;
+use crate::placement::{is_blocked_by, is_settled};
+use crate::tasks::{
+    self, Condition, Verdict, dependency_state, is_exclusive, is_lost, is_unreachable, unreachable_hint, verdict,
+};
 
 /// The progress of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,11 +65,13 @@ fn service_up(tables: &Tables, service: &Service, must_be_healthy: bool, healthy
     }
     let live: Vec<&Task> = tables
         .tasks_of(&service.id)
-        .filter(|task| task.desired <= TaskState::Running && task.spec_hash == service.spec_hash)
+        .filter(|task| {
+            task.desired <= TaskState::Running && task.spec_hash == service.spec_hash && !is_unreachable(tables, task)
+        })
         .map(|task| &**task)
         .collect();
     // Unless all tasks have the current definition, some are still being replaced.
-    let leaving = tables.tasks_of(&service.id).any(|task| {
+    let leaving = tables.tasks_of(&service.id).filter(|task| !is_unreachable(tables, task)).any(|task| {
         task.desired <= TaskState::Running && task.spec_hash != service.spec_hash
             || task.desired == TaskState::Remove && task.status.state != TaskState::Remove
     });
@@ -89,6 +95,13 @@ fn service_up(tables: &Tables, service: &Service, must_be_healthy: bool, healthy
         }
     };
     if live.len() < wanted {
+        // Nothing takes the place of a job's task on a node that is down.
+        let mut held = tables
+            .tasks_of(&service.id)
+            .filter(|task| service.spec.mode.is_job() && task.desired <= TaskState::Running);
+        if let Some(why) = held.find_map(|task| out_of_reach(tables, task)) {
+            return Outcome::Failed(why);
+        }
         return Outcome::Pending(format!("{name} is being created"));
     }
     let running = live.iter().filter(|task| !task.status.state.is_final()).count();
@@ -110,7 +123,9 @@ fn rolled_back(service: &Service, since: Timestamp) -> Option<&str> {
 /// back, and that is reported then.
 fn is_rolled_back(service: &Service, task: &Task) -> bool {
     let status = &task.status;
-    let failed = matches!(status.state, TaskState::Failed | TaskState::Rejected) || status.health == Health::Unhealthy;
+    let failed = matches!(status.state, TaskState::Failed | TaskState::Rejected)
+        || status.health == Health::Unhealthy
+        || status.is_restarting();
     failed
         && service.previous.is_some()
         && service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
@@ -131,6 +146,16 @@ fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_
     let (status, name) = (&task.status, &task.name);
     let cause = || status.error.clone().unwrap_or_else(|| status.message.to_string());
     match status.state {
+        // The restart policy cannot start it.
+        TaskState::Running if status.is_restarting() && status.error.is_some() => {
+            Outcome::Failed(format!("container {name}: {}", cause()))
+        }
+        TaskState::Running if status.is_restarting() && must_be_healthy && status.health != Health::None => {
+            match status.restart_count {
+                ..MOST_ENDS => Outcome::Pending(format!("container {name} is not healthy yet")),
+                count => Outcome::Failed(format!("container {name} has exited {count} times before it became healthy")),
+            }
+        }
         TaskState::Running => match status.health {
             Health::Unhealthy if must_be_healthy => Outcome::Failed(format!("container {name}: {}", cause())),
             Health::Starting | Health::Unhealthy if must_be_healthy => {
@@ -162,6 +187,8 @@ fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_
             if state < TaskState::Assigned
                 && let Some(error) = &status.error
                 && tables.nodes().iter().any(|node| node.status.state == NodeState::Ready)
+// In that case the orchestrator stops the old task first.
+&& !tables.tasks_of(&service.id).any(|old| is_blocked_by(tables, task, old))
             {
                 return Outcome::Failed(format!("container {name}: {error}"));
             }
@@ -186,23 +213,35 @@ fn waits(tables: &Tables, service: &Service, name: &str) -> Outcome {
 
 /// Checks whether all tasks of the services have stopped.
 pub(crate) fn all_stopped(tables: &Tables, services: &BTreeSet<ServiceId>) -> Outcome {
-    let running = services
-        .iter()
-        .flat_map(|id| tables.tasks_of(id))
-        .find(|task| !task.status.state.is_final() && (task.node.is_some() || task.desired <= TaskState::Running));
+    let tasks = || services.iter().flat_map(|id| tables.tasks_of(id));
+    let running = tasks().find(|task| {
+        !task.status.state.is_final()
+            && !is_lost(tables, task)
+            && (task.node.is_some() || task.desired <= TaskState::Running)
+    });
     match running {
         Some(task) => match failing(task) {
             Some(why) => Outcome::Failed(why),
             None => Outcome::Pending(format!("container {} is being stopped", task.name)),
         },
-        None => Outcome::Done,
+        None => tasks().find_map(|task| out_of_reach(tables, task)).map_or(Outcome::Done, Outcome::Failed),
     }
+}
+
+/// Explains that a container with data, or one that must not run twice, cannot be stopped now. Stateless ones on a node that
+/// is down have been replaced, and are stopped when it returns.
+pub(crate) fn out_of_reach(tables: &Tables, task: &Task) -> Option<String> {
+    let matters = is_unreachable(tables, task) && (is_exclusive(tables, task) || is_settled(tables, task));
+    let node = task.node.as_ref().filter(|_| matters)?;
+    Some(format!("container {} may still be running on {}", task.name, unreachable_hint(tables, node)))
 }
 
 /// Checks whether the services have been removed.
 pub(crate) fn all_gone(tables: &Tables, services: &BTreeSet<ServiceId>) -> Outcome {
     let mut tasks = services.iter().flat_map(|id| tables.tasks_of(id));
-    if let Some(why) = tasks.find_map(|task| failing(task)) {
+    if let Some(why) = tasks
+        .find_map(|task| failing(task).or_else(|| out_of_reach(tables, task).filter(|_| is_exclusive(tables, task))))
+    {
         return Outcome::Failed(why);
     }
     match services.iter().find_map(|id| tables.services().get(id)) {

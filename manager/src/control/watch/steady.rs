@@ -19,7 +19,7 @@ const RECOVERED: Duration = Duration::from_secs(3);
 /// How long after its start a restarted container still counts as unsteady.
 const YOUNG: Duration = Duration::from_secs(10);
 /// A container that has ended this often is not coming up.
-const MOST_ENDS: u32 = 3;
+pub(super) const MOST_ENDS: u32 = 3;
 
 /// Returns the containers that run but may end at any moment, as no healthcheck reports on them, each with its number
 /// of restarts.

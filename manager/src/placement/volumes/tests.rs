@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     Progress,
     control::{Control, NoImages},
+    tasks::is_lost,
     testing::World,
 };
 
@@ -29,7 +30,7 @@ fn nodes(world: &World) -> BTreeMap<String, BTreeSet<NodeId>> {
     world.store.view(|tables| {
         let mut nodes = BTreeMap::<String, BTreeSet<NodeId>>::new();
         let runs = |task: &&Arc<Task>| task.status.state == TaskState::Running && task.desired == TaskState::Running;
-        for task in tables.tasks().iter().filter(runs) {
+        for task in tables.tasks().iter().filter(runs).filter(|task| !is_lost(tables, task)) {
             nodes.entry(task.service_name.to_string()).or_default().extend(task.node.clone());
         }
         nodes
@@ -41,7 +42,7 @@ fn slots(world: &World, service: &str) -> BTreeMap<u32, NodeId> {
     world.store.view(|tables| {
         let service = tables.services().named(service).expect("the service is there");
         let tasks = tables.tasks_of(&service.id).filter(|task| task.status.state == TaskState::Running);
-        tasks.filter_map(|task| Some((task.slot, task.node.clone()?))).collect()
+        tasks.filter(|task| !is_lost(tables, task)).filter_map(|task| Some((task.slot, task.node.clone()?))).collect()
     })
 }
 
@@ -175,16 +176,22 @@ volumes: {one: {}, two: {}}
 }
 
 #[tokio::test]
-async fn volumes_of_other_places_bind_nobody() {
-    let world = World::new(2).await;
+async fn shared_volumes_bind_nobody_but_their_only_writer_waits_for_its_node() {
+    let world = World::new(3).await;
     let yaml = "
-services: {web: {image: w, volumes: ['shared:/data']}}
+services: {web: {image: w, volumes: ['shared:/data:ro']}, db: {image: d, volumes: ['shared:/data']}}
 volumes: {shared: {driver_opts: {type: nfs, o: 'addr=10.0.0.9', device: ':/srv'}}}
 ";
     world.up(yaml).await;
     world.run().await;
-    let before = nodes(&world)["demo_web"].clone();
-    set(&world, before.first().unwrap(), |node| node.status.state = NodeState::Down).await;
+    let before = nodes(&world);
+    for node in before.values().flatten() {
+        set(&world, node, |node| node.status.state = NodeState::Down).await;
+    }
     world.run().await;
-    assert!(nodes(&world)["demo_web"].is_disjoint(&before), "{}", world.describe());
+    assert!(nodes(&world)["demo_web"].is_disjoint(&before["demo_web"]), "{}", world.describe());
+    assert!(!nodes(&world).contains_key("demo_db"), "{}", world.describe());
+    control(&world).remove_node(before["demo_db"].first().unwrap().as_str(), false).await.unwrap();
+    world.run().await;
+    assert!(nodes(&world)["demo_db"].is_disjoint(&before["demo_db"]), "{}", world.describe());
 }

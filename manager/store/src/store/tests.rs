@@ -45,6 +45,8 @@ pub(crate) fn task(service: &Service) -> Task {
         devices: Vec::new(),
         signal: None,
         checkpoint_on_stop: false,
+        replaces: None,
+        rejected_on: Vec::new(),
     }
 }
 

@@ -1,0 +1,15 @@
+//! What the engine asks the cluster before it creates or deletes data.
+
+use std::fmt;
+
+use futures_util::future::BoxFuture;
+use hoist_proto::spec::ResourcesInUse;
+
+/// The cluster's knowledge of volumes and images, provided by the node's agent. Errors are messages for users.
+pub trait ClusterData: fmt::Debug + Send + Sync {
+    /// Returns the names of the other nodes that have a named volume.
+    fn volume_holders(&self, volume: &str) -> BoxFuture<'_, Result<Vec<String>, String>>;
+
+    /// Returns what services and jobs need, whether or not they have containers on this machine.
+    fn in_use(&self) -> BoxFuture<'_, ResourcesInUse>;
+}

@@ -1,0 +1,64 @@
+//! The engine's calls for the node's agent, and those that involve the cluster.
+
+use std::sync::{Arc, PoisonError};
+
+use hoist_proto::spec::{FileMount, ResourcesInUse};
+
+use super::Engine;
+use crate::{Result, cluster::ClusterData};
+
+impl Engine {
+    /// Sets who answers questions about the cluster's volumes and images.
+    pub fn set_cluster_data(&self, data: Option<Arc<dyn ClusterData>>) {
+        *self.inner.cluster_data.write().unwrap_or_else(PoisonError::into_inner) = data;
+    }
+
+    /// Returns the volumes and images that services and jobs need; `None` while no agent runs, as on a locked manager.
+    #[hoist_toolbox::boxed]
+    pub async fn resources_in_use(&self) -> Option<ResourcesInUse> {
+        Some(self.inner.cluster_data()?.in_use().await)
+    }
+
+    /// Checks that a named volume may be created here implicitly. Returns a warning if that is not known.
+    ///
+    /// # Errors
+    /// `Conflict` if this machine lacks the volume and another node has it.
+    #[hoist_toolbox::boxed]
+    pub async fn check_new_volume(&self, name: &str) -> Result<Option<String>> {
+        self.inner.check_new_volume(name).await
+    }
+
+    /// Returns whether a reboot has erased any of a container's secrets.
+    ///
+    /// # Errors
+    /// `NoSuchContainer`, `Ambiguous`.
+    pub fn lacks_secrets(&self, name: &str) -> Result<bool> {
+        Ok(self.inner.lacks_secrets(&self.inner.registry.find(name)?.record()))
+    }
+
+    /// Gives a container the secrets that it lacks. `files` are those of the spec that it was created with.
+    ///
+    /// # Errors
+    /// `NoSuchContainer`, `Ambiguous`, or if the secrets cannot be stored.
+    pub fn restore_secrets(&self, name: &str, files: &[FileMount]) -> Result<()> {
+        self.inner.restore_secrets(&self.inner.registry.find(name)?.record(), files)
+    }
+
+    /// Keeps the log of a stopped container beyond its removal. [`logs`](Self::logs) then finds it by the full id.
+    ///
+    /// # Errors
+    /// `NoSuchContainer`, `Ambiguous`, or if the files cannot be linked.
+    pub fn keep_log(&self, name: &str) -> Result<()> {
+        self.inner.keep_log(&*self.inner.registry.find(name)?)
+    }
+
+    /// Returns whether a removed container had a terminal; `None` if its log was not kept.
+    pub fn kept_log_has_tty(&self, id: &str) -> Option<bool> {
+        self.inner.kept_log(id).map(|log| log.tty)
+    }
+
+    /// Removes the kept logs of all containers for whose id `keep` returns false.
+    pub fn retain_kept_logs(&self, keep: impl Fn(&str) -> bool) {
+        self.inner.retain_kept_logs(keep);
+    }
+}

@@ -1,0 +1,97 @@
+//! Tells the managers which volumes this node has, and asks them about the volumes and images of the cluster.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use hoist_engine::ClusterData;
+use hoist_proto::{
+    spec::{Mount, ResourcesInUse},
+    wire::{FindVolumeRequest, Inventory, ListInUseRequest},
+};
+use hoist_toolbox::{blocking, json};
+
+use super::OnEngine;
+
+/// How long a user's command waits for a manager.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// A router may have a million routes; the first ones are enough to avoid a site's own ranges.
+const MAX_ROUTES: usize = 256;
+
+async fn ask<T>(call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>) -> Result<T, String> {
+    match tokio::time::timeout(TIMEOUT, call).await {
+        Ok(answer) => answer
+            .map(tonic::Response::into_inner)
+            .map_err(|status| format!("the managers cannot be asked: {}", status.code())),
+        Err(_) => Err("no manager of the cluster responds".to_owned()),
+    }
+}
+
+impl OnEngine {
+    pub(super) async fn take_inventory(&self) -> Inventory {
+        let store = self.inner.engine.volumes().clone();
+        let volumes = blocking(move || store.list()).await.into_iter();
+        let volumes = volumes.filter(|volume| !volume.anonymous && volume.options.is_empty());
+        let routes = self.inner.engine.networks().host_routes().await.unwrap_or_default();
+        let routes = routes.iter().filter(|route| !route.is_ipv6()).take(MAX_ROUTES);
+        Inventory {
+            volumes: volumes.map(|volume| volume.name).collect(),
+            routes: routes.map(ToString::to_string).collect(),
+        }
+    }
+
+    /// Asks the managers what the cluster's services and jobs need.
+    pub(super) async fn ask_in_use(&self) -> Result<ResourcesInUse, String> {
+        let (mut client, session_id) = self.inner.attachments.session()?;
+        let answer = ask(client.list_in_use(ListInUseRequest { session_id })).await?;
+        json::from_slice(&answer.in_use).map_err(|error| format!("invalid answer of a manager: {error}"))
+    }
+
+    async fn ask_holders(&self, name: &str) -> Result<Vec<String>, String> {
+        let (mut client, session_id) = self.inner.attachments.session()?;
+        Ok(ask(client.find_volume(FindVolumeRequest { session_id, name: name.to_owned() })).await?.nodes)
+    }
+
+    /// Returns what this node's last assignments need, and all volumes of projects.
+    fn assigned_in_use(&self) -> ResourcesInUse {
+        let known = self.inner.records.known();
+        let mut in_use = ResourcesInUse::default();
+        for volume in known.assigned.volumes.values() {
+            in_use.volumes.extend(
+                volume.project.as_ref().map(|project| (volume.spec.name.clone(), format!("project {project}"))),
+            );
+        }
+        for task in known.assigned.tasks.values() {
+            let volumes = task.spec.container.mounts.iter().filter_map(Mount::named_volume);
+            in_use.volumes.extend(volumes.map(|name| (name.to_owned(), format!("service {}", task.service_name))));
+            in_use.images.insert(task.spec.image_key().to_owned());
+        }
+        in_use
+    }
+
+    /// Returns the other nodes that had a volume according to this node's last assignments.
+    fn assigned_holders(&self, name: &str) -> Vec<String> {
+        let known = self.inner.records.known();
+        let records = known.assigned.volumes.values().filter(|volume| volume.spec.name == name);
+        let nodes = records.flat_map(|volume| &volume.nodes).filter(|node| **node != self.inner.node);
+        nodes.map(|node| node.short().to_owned()).collect()
+    }
+}
+
+impl ClusterData for OnEngine {
+    fn volume_holders(&self, volume: &str) -> BoxFuture<'_, Result<Vec<String>, String>> {
+        let name = volume.to_owned();
+        Box::pin(async move {
+            if self.inner.records.data_path().is_none() {
+                return Ok(Vec::new());
+            }
+            self.ask_holders(&name)
+                .await
+                .or_else(|why| Some(self.assigned_holders(&name)).filter(|nodes| !nodes.is_empty()).ok_or(why))
+        })
+    }
+
+    fn in_use(&self) -> BoxFuture<'_, ResourcesInUse> {
+        // Pruning has to work without managers too: their disk may be the one that is full.
+        Box::pin(async move { self.ask_in_use().await.unwrap_or_else(|_| self.assigned_in_use()) })
+    }
+}

@@ -1,0 +1,134 @@
+//! Removes what only old tasks needed: their logs, and the images of a service's earlier releases.
+//!
+//! An image is collected only if it provably belongs to a service that has moved on: a task of the service ran it here, or
+//! `up` built it for the service. One that still has a name stays, unless this agent fetched it under that name.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::{MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use hoist_engine::ListOptions;
+use hoist_image::{ContainerUse, ImageSummary, ListFilter, Reference, RemoveOptions};
+use hoist_proto::{label, spec::Task};
+use hoist_toolbox::{blocking, chain, json};
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+
+use super::OnEngine;
+use crate::identity;
+
+const FILE: &str = "releases.json";
+/// How long to wait after a change, so that a rolling update is handled at once.
+const DELAY: Duration = Duration::from_secs(10);
+
+/// The images that tasks have used on this node, by id.
+pub(super) type Releases = BTreeMap<String, Release>;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Release {
+    service: String,
+    /// The name under which the agent fetched the image; `None` if the node already had one of that name.
+    fetched_as: Option<String>,
+}
+
+/// Reads the saved releases. Without them, images only stay longer.
+pub(super) fn load(dir: &Path) -> Releases {
+    fs_err::read(dir.join(FILE)).ok().and_then(|bytes| json::from_slice(&bytes).ok()).unwrap_or_default()
+}
+
+impl OnEngine {
+    fn releases(&self) -> MutexGuard<'_, Releases> {
+        self.inner.releases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that a task uses an image. A standalone machine keeps all images, as Docker does.
+    pub(super) fn note_release(&self, task: &Task, image: &str, is_fetched: bool) {
+        if self.inner.records.data_path().is_some() && !task.spec.container.labels.contains_key(label::JOB) {
+            let fetched_as = is_fetched.then(|| task.spec.container.image.clone());
+            self.releases()
+                .entry(image.to_owned())
+                .or_insert(Release { service: task.service_name.to_string(), fetched_as });
+        }
+    }
+
+    /// Collects shortly after each change of containers, images or assignments; runs until cancelled.
+    pub(super) async fn collect(&self, cancel: CancellationToken) {
+        let work = async {
+            loop {
+                tokio::time::sleep(DELAY).await;
+                self.collect_logs().await;
+                if self.inner.records.data_path().is_some()
+                    && let Err(error) = self.collect_images().await
+                {
+                    tracing::debug!(error, "cannot collect the images of earlier releases now");
+                }
+                self.inner.may_collect.notified().await;
+            }
+        };
+        cancel.run_until_cancelled(work).await;
+    }
+
+    async fn collect_logs(&self) {
+        let listed: BTreeSet<String> = {
+            let known = self.inner.records.known();
+            known.assigned.tasks.values().filter_map(|task| task.status.container_id.clone()).collect()
+        };
+        let engine = self.inner.engine.clone();
+        blocking(move || engine.retain_kept_logs(|container| listed.contains(container))).await;
+    }
+
+    async fn collect_images(&self) -> Result<(), String> {
+        let images = self.inner.engine.images();
+        // Listed before the managers are asked, so that an image that arrives meanwhile is no candidate.
+        let candidates = images.list(&ListFilter::default()).await.map_err(|error| chain(&error))?;
+        let releases = self.releases().clone();
+        let in_use = self.ask_in_use().await?;
+        let mut needed = BTreeSet::new();
+        for image in &in_use.images {
+            needed.extend(images.get(image).await.ok().map(|image| image.id));
+        }
+        let used_by = self.image_users().await?;
+        for image in candidates.iter().filter(|image| !needed.contains(&image.id)) {
+            let id = image.id.to_string();
+            if self.owner(image, releases.get(&id)).await.is_some_and(|service| in_use.services.contains(&service)) {
+                // This fails as long as a container of the service's history uses it.
+                let options = RemoveOptions { used_by: used_by.clone(), ..RemoveOptions::default() };
+                if images.remove(&id, options).await.is_ok() {
+                    tracing::info!(image = id, "removed the image of an earlier release");
+                }
+            }
+        }
+        let bytes = {
+            let mut current = self.releases();
+            let exists = |id: &str| candidates.iter().any(|image| image.id.to_string() == id);
+            current.retain(|id, release| {
+                !releases.contains_key(id) || exists(id) && in_use.services.contains(&release.service)
+            });
+            serde_json::to_vec(&*current).expect("releases have string keys")
+        };
+        let path = self.inner.dir.join(FILE);
+        blocking(move || identity::write(&path, &bytes)).await.map_err(|error| error.to_string())
+    }
+
+    /// Returns the service that an image belongs to, unless a user has given it a name.
+    async fn owner(&self, image: &ImageSummary, release: Option<&Release>) -> Option<String> {
+        let normal = |name: &str| Reference::parse(name).ok().map(|name| name.with_default_tag().familiar());
+        let fetched_as = release.and_then(|release| normal(release.fetched_as.as_ref()?));
+        if !image.repo_tags.iter().all(|name| normal(name) == fetched_as) {
+            return None;
+        }
+        if let Some(release) = release {
+            return Some(release.service.clone());
+        }
+        let labels = self.inner.engine.images().get(&image.id.to_string()).await.ok()?.config.config.labels;
+        Some(format!("{}_{}", labels.get(label::PROJECT)?, labels.get(label::SERVICE)?))
+    }
+
+    async fn image_users(&self) -> Result<Vec<ContainerUse>, String> {
+        let all = self.inner.engine.list(ListOptions { all: true, ..ListOptions::default() }).await;
+        Ok(all.map_err(|error| chain(&error))?.iter().filter_map(hoist_engine::Container::image_use).collect())
+    }
+}

@@ -1,0 +1,48 @@
+//! Starts a task's container again after its machine went down, with or without managers.
+
+use hoist_proto::spec::{RestartCondition, RestartPolicy, Task, TaskState, TaskStatus};
+
+use super::driver::{Driver, Next};
+
+impl Driver {
+    /// Returns whether the task continues after a reboot.
+    ///
+    /// On a standalone machine that takes a restart policy, as in Docker. In a cluster, the task would have been replaced
+    /// even without one. The queue decides about its jobs, which have the condition `none`.
+    pub(super) fn survives_reboot(&self, task: &Task) -> bool {
+        task.spec.container.restart != RestartPolicy::No
+            || match &task.spec.restart {
+                Some(policy) => policy.condition != RestartCondition::None,
+                None => self.worker.inner.records.data_path().is_some(),
+            }
+    }
+
+    /// Starts the interrupted container, unless a manager says in time that the task has moved.
+    pub(super) async fn resume(&mut self, task: &Task, exit_code: Option<i32>) -> Next {
+        let message = "restarting after its machine went down".into();
+        self.set(TaskStatus { exit_code, pid: None, message, ..self.status.clone() });
+        if !self.worker.is_confirmed() {
+            self.worker.wait_until_confirmed().await;
+            return Next::Again;
+        }
+        let error = match (self.prepare(task).await, &self.container) {
+            (Err(Some(error)), _) => error,
+            (Err(None), _) | (Ok(()), None) => return Next::Again,
+            (Ok(()), Some(container)) => match self.machine().start(&container.id).await {
+                Ok(()) => return Next::Again,
+                Err(not_started) => not_started.why,
+            },
+        };
+        if !self.worker.inner.withdrawals.has_session() {
+            return self.try_later("cannot be started", error);
+        }
+        // The managers try again, perhaps on another node, so the restart policy must not start it here.
+        if let Some(container) = &self.container
+            && let Err(error) = self.machine().stop(&container.id, task).await
+        {
+            return self.try_later("cannot be stopped", error);
+        }
+        self.fail(TaskState::Rejected, "cannot be started", error);
+        Next::Again
+    }
+}

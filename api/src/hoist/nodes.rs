@@ -1,0 +1,57 @@
+//! What is on the nodes' machines: volumes, tasks that have not stopped, and paths.
+
+use std::collections::BTreeMap;
+
+use axum::{
+    Json,
+    extract::{Path, RawQuery, State as With},
+};
+use futures_util::future::join_all;
+use hoist_proto::spec::{ActiveTask, PathState};
+use hoist_toolbox::blocking;
+
+use crate::{
+    State, body::JsonBody, docker::volumes, dto::volume::VolumeList, error::ApiError, params::Params, proxy::fetch,
+};
+
+/// `GET /hoist/v1/volumes`: the volumes of all nodes, with the filters of `GET /volumes`.
+pub async fn volumes(
+    With(state): With<State>,
+    RawQuery(query): RawQuery,
+    params: Params,
+) -> Result<Json<VolumeList>, ApiError> {
+    let (control, own) = (state.control()?, volumes::matching(&state, &params).await?);
+    let (nodes, path) = (control.nodes(), format!("/volumes?{}", query.unwrap_or_default()));
+    let answers = join_all(nodes.iter().map(async |node| match state.member.node().as_ref() == Some(&node.id) {
+        true => Ok(own.clone()),
+        false => fetch::json::<VolumeList>(&state, node, &path).await.map(|list| list.volumes),
+    }));
+    let (mut volumes, mut warnings) = (Vec::new(), Vec::new());
+    for (node, answer) in nodes.iter().zip(answers.await) {
+        match answer {
+            Ok(mut found) => {
+                found.iter_mut().for_each(|volume| volume.node = Some(node.called().to_owned()));
+                volumes.append(&mut found);
+            }
+            Err(why) => {
+                let known = control.volumes_on(&node.id);
+                let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+                warnings.push(format!("cannot list the volumes of node {}: {why}; last known: {known}", node.called()));
+            }
+        }
+    }
+    Ok(Json(VolumeList { volumes, warnings: (!warnings.is_empty()).then_some(warnings) }))
+}
+
+/// `GET /hoist/v1/nodes/{id}/tasks`: what a drain has to move.
+pub async fn active_tasks(
+    With(state): With<State>,
+    Path(name): Path<String>,
+) -> Result<Json<Vec<ActiveTask>>, ApiError> {
+    Ok(Json(state.control()?.active_tasks(&name)?))
+}
+
+/// `POST /hoist/v1/paths`: whether this machine has the paths that a client wants to mount.
+pub async fn paths(JsonBody(paths): JsonBody<Vec<String>>) -> Json<BTreeMap<String, PathState>> {
+    Json(blocking(move || paths.into_iter().map(|path| (path.clone(), PathState::of(&path))).collect()).await)
+}

@@ -1,0 +1,72 @@
+//! What a node says about itself when it registers, and the refusals that make it stop its tasks.
+
+use std::net::SocketAddr;
+
+use hoist_proto::{
+    id::NodeId,
+    spec::{Node, NodeDescription, NodeStatus},
+    wire::{EXPELLED, Inventory, SessionRequest},
+};
+use hoist_store::{StoreError, Tx};
+use hoist_toolbox::json;
+use tonic::{Status, metadata::MetadataValue};
+
+use super::session::set_down;
+use crate::{peers, placement::inventory};
+
+/// A node's request for a session.
+pub(crate) struct Registration {
+    pub(super) description: NodeDescription,
+    /// Empty for older agents.
+    pub(super) instance: String,
+    pub(super) address: Option<SocketAddr>,
+    inventory: Option<Inventory>,
+    pub(super) former_ids: Vec<NodeId>,
+}
+
+impl Registration {
+    pub(super) fn decode(request: SessionRequest) -> Result<Self, Status> {
+        let description = json::from_slice(&request.description)
+            .map_err(|err| Status::invalid_argument(format!("malformed description of the node: {err}")))?;
+        let former_ids = request.former_ids.iter().filter_map(|id| id.parse().ok()).collect();
+        let (instance, address, inventory) = (request.instance, request.address.parse().ok(), request.inventory);
+        Ok(Self { description, instance, address, inventory, former_ids })
+    }
+
+    /// Writes it to the node's record, and to those of its volumes.
+    pub(super) fn write(self, tx: &mut Tx<'_>, node: &NodeId) -> Result<(), StoreError> {
+        // Later, it would let a copy of a machine take the original's place whenever that one is away.
+        let is_first = tx.nodes().get(node).is_some_and(|node| node.status.since == NodeStatus::default().since);
+        tx.modify::<Node>(node, |node| {
+            node.description = self.description;
+            if let Some(address) = self.address.map(|address| address.to_string()) {
+                (node.status.address, node.address) = (peers::host(&address), address);
+            }
+        })?;
+        let Some(found) = self.inventory else { return Ok(()) };
+        for former in self.former_ids.iter().filter(|former| is_first && *former != node) {
+            if tx.nodes().get(former).is_some() {
+                let now = tx.now();
+                tx.modify::<Node>(former, |former| {
+                    set_down(former, now, "the machine has joined again as another node")
+                })?;
+                inventory::inherit(tx, node, former, &found.volumes)?;
+            }
+        }
+        write_inventory(tx, node, found)
+    }
+}
+
+pub(super) fn write_inventory(tx: &mut Tx<'_>, node: &NodeId, found: Inventory) -> Result<(), StoreError> {
+    if tx.nodes().get(node).is_some_and(|node| node.description.routes != found.routes) {
+        tx.modify::<Node>(node, |node| node.description.routes = found.routes)?;
+    }
+    inventory::record(tx, node, &found.volumes)
+}
+
+/// Returns a refusal that makes the node stop the cluster's tasks.
+pub(super) fn expel(reason: &'static str, message: String) -> Status {
+    let mut status = Status::permission_denied(message);
+    status.metadata_mut().insert(EXPELLED, MetadataValue::from_static(reason));
+    status
+}

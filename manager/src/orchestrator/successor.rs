@@ -1,0 +1,71 @@
+//! Creates the next task of a slot.
+
+use hoist_proto::spec::{RestartPolicy, Service, Task, TaskState};
+
+use super::{
+    Step,
+    decide::Context,
+    slot::Slot,
+    update::{is_paused, is_within},
+};
+use crate::{
+    networks::is_cluster,
+    tasks::{
+        Verdict, is_exclusive, is_lost, is_moved, later, may_be_running, new_task, rejection_pause, restarts, verdict,
+    },
+};
+
+/// How many nodes that rejected a slot's tasks are remembered.
+const MAX_REJECTIONS: usize = 8;
+
+/// Creates a task for the slot.
+pub(super) fn create(context: &mut Context<'_>, service: &Service, slot: &Slot, cause: &str) {
+    let task = successor(context, service, slot);
+    context.decision.steps.push(Step::Create { task: Box::new(task), cause: cause.to_owned() });
+}
+
+fn successor(context: &mut Context<'_>, service: &Service, slot: &Slot) -> Task {
+    let tables = context.tables;
+    let mut task = new_task(service, slot.number, slot.node.clone(), (context.new_id)());
+    let newest_first = || slot.tasks.iter().rev();
+    let in_the_way = newest_first()
+        .find(|other| may_be_running(tables, other) && (is_lost(tables, other) || is_exclusive(tables, other)));
+    task.replaces = in_the_way.map(|other| other.id.clone());
+    // While an update is paused, a slot keeps the release that it has.
+    let last = newest_first().find(|other| other.desired <= TaskState::Running).or(slot.tasks.last());
+    if let Some(last) = last.filter(|last| is_paused(service) && !is_moved(last)) {
+        (task.spec, task.spec_hash) = (last.spec.clone(), last.spec_hash.clone());
+    }
+    task
+}
+
+/// Replaces a task that has ended, if its service asks for that; returns whether it did.
+pub(super) fn restart(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task) -> bool {
+    let is_rejected = task.status.state == TaskState::Rejected;
+    // `restart:` is the engine's business, but the engine never got to run this container. And in a cluster, another node
+    // may succeed.
+    let retries = is_rejected
+        && service.spec.task.restart.is_none()
+        && (task.spec.container.restart != RestartPolicy::No || is_cluster(context.tables));
+    let (after, cause) = match verdict(service, task) {
+        Verdict::Restart { after, cause } => (after, cause),
+        Verdict::Leave if retries => (std::time::Duration::ZERO, "it was rejected".to_owned()),
+        Verdict::Leave => return false,
+    };
+    // The pause comes before the successor exists, because a node prepares a task at once and would reject it again.
+    if is_rejected && is_within(task.meta.updated, rejection_pause(task), context.now) {
+        context.decision.wake_at(later(task.meta.updated, rejection_pause(task)));
+        return false;
+    }
+    context.decision.desire(task, TaskState::Shutdown, cause.clone());
+    let mut next = successor(context, service, slot);
+    let window = service.spec.task.restart.as_ref().map(|policy| policy.window).unwrap_or_default();
+    next.restarts = restarts(window, task) + 1;
+    next.start_after = (!after.is_zero()).then(|| later(context.now, after));
+    if is_rejected {
+        let forgotten = (task.rejected_on.len() + 1).saturating_sub(MAX_REJECTIONS);
+        next.rejected_on = task.rejected_on.iter().chain(&task.node).skip(forgotten).cloned().collect();
+    }
+    context.decision.steps.push(Step::Create { task: Box::new(next), cause });
+    true
+}

@@ -1,0 +1,112 @@
+//! Tasks on nodes that are down.
+//!
+//! A node that is down may only be cut off, with its containers still running. Nothing but its own report, or a user's
+//! removal of the node, proves that they have stopped. No decision here depends on a clock.
+
+use std::sync::Arc;
+
+use hoist_proto::{
+    id::{NodeId, TaskId},
+    spec::{Exclusive, Mount, NodeState, ServiceMode, Task, TaskState, UpdateOrder},
+};
+use hoist_store::{StoreError, Tables, Tx};
+
+use super::{node_argument, node_name};
+
+/// Whether the task's node is down or removed, so that nothing is heard of the task.
+pub(crate) fn is_lost(tables: &Tables, task: &Task) -> bool {
+    task.node.as_ref().is_some_and(|id| tables.nodes().get(id).is_none_or(|node| node.status.state == NodeState::Down))
+}
+
+/// Whether a node of the cluster was given the task, and has not reported its end.
+pub(crate) fn may_be_running(tables: &Tables, task: &Task) -> bool {
+    task.status.state >= TaskState::Assigned
+        && !task.status.state.is_final()
+        && task.node.as_ref().is_some_and(|id| tables.nodes().get(id).is_some())
+}
+
+/// Whether the task may be running on a node that is down.
+pub(crate) fn is_unreachable(tables: &Tables, task: &Task) -> bool {
+    is_lost(tables, task) && may_be_running(tables, task)
+}
+
+/// Whether another task may take this one's place only once it has provably stopped: a job's, or the only writer of a
+/// volume that all nodes can mount. A service that is updated with `start-first` evidently tolerates two.
+pub(crate) fn is_exclusive(tables: &Tables, task: &Task) -> bool {
+    let Some(spec) = tables.services().get(&task.service).map(|service| &service.spec) else { return false };
+    match (spec.mode, Exclusive::of_labels(&spec.labels)) {
+        (ServiceMode::Global | ServiceMode::GlobalJob, _) => false,
+        (ServiceMode::ReplicatedJob { .. }, _) => true,
+        (_, Ok(Some(Exclusive(is_exclusive)))) => is_exclusive,
+        (ServiceMode::Replicated { replicas }, _) => {
+            replicas <= 1
+                && spec.update.as_ref().is_none_or(|update| update.order == UpdateOrder::StopFirst)
+                && task.spec.container.mounts.iter().any(|mount| writes_shared_volume(tables, mount))
+        }
+    }
+}
+
+fn writes_shared_volume(tables: &Tables, mount: &Mount) -> bool {
+    let Some(name) = mount.named_volume().filter(|_| !mount.read_only) else { return false };
+    let recorded = tables.volumes().named(name).map(|volume| &volume.spec.driver_options);
+    let mut options = recorded.into_iter().chain([&mount.driver_options]);
+    options.any(|options| !options.is_empty() && options.get("type").is_none_or(|kind| kind != "tmpfs"))
+}
+
+/// The state of the task that a waiting task [replaces](Task::replaces).
+pub(crate) enum Predecessor<'a> {
+    /// There is none, it has stopped, or it may run beside its successor.
+    NoObstacle,
+    /// Its node came back before the successor had one, so it stays.
+    Returned,
+    /// It has to stop first.
+    Exclusive(&'a Task),
+}
+
+pub(crate) fn predecessor<'a>(tables: &'a Tables, task: &Task) -> Predecessor<'a> {
+    match task.replaces.as_ref().and_then(|id| tables.tasks().get(id)) {
+        Some(other) if other.desired <= TaskState::Running && !is_lost(tables, other) => Predecessor::Returned,
+        Some(other) if may_be_running(tables, other) && is_exclusive(tables, other) => Predecessor::Exclusive(other),
+        _ => Predecessor::NoObstacle,
+    }
+}
+
+/// Says which node is down, and how to give it up.
+pub(crate) fn unreachable_hint(tables: &Tables, node: &NodeId) -> String {
+    format!(
+        "node {}, which is down (if it never comes back: hoist node rm {})",
+        node_name(tables, node),
+        node_argument(tables, node)
+    )
+}
+
+/// Returns a task as lists show it: what a node last reported before it went down is not the present state.
+pub(crate) fn displayed(tables: &Tables, task: &Arc<Task>) -> Arc<Task> {
+    let mut task = task.clone();
+    if let Some(node) = task.node.as_ref().filter(|_| is_unreachable(tables, &task)) {
+        let error = format!("node {} is down; the task was last {}", node_name(tables, node), task.status.state);
+        let status = &mut Arc::make_mut(&mut task).status;
+        (status.state, status.error) = (TaskState::Orphaned, Some(error));
+    }
+    task
+}
+
+/// Marks those of a node's unfinished tasks as orphaned that `which` selects: nobody will report what became of them, so
+/// others take their places and addresses.
+pub(crate) fn give_up(
+    tx: &mut Tx<'_>,
+    node: &NodeId,
+    why: &str,
+    which: impl Fn(&Tables, &Task) -> bool,
+) -> Result<(), StoreError> {
+    let now = tx.now();
+    let left = tx.tasks_on(node).filter(|task| !task.status.state.is_final() && which(tx, task));
+    for task in left.map(|task| task.id.clone()).collect::<Vec<TaskId>>() {
+        tx.modify::<Task>(&task, |task| {
+            task.status.state = TaskState::Orphaned;
+            task.status.at = now;
+            task.status.message = why.into();
+        })?;
+    }
+    Ok(())
+}
