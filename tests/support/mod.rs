@@ -4,6 +4,7 @@
 
 pub mod cluster;
 pub mod lab;
+pub mod shop;
 pub mod user;
 
 use std::{

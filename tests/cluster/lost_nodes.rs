@@ -1,0 +1,175 @@
+//! Nodes that are disconnected, rebooted, removed, copied or moved to another address.
+
+use std::fs;
+
+use crate::support::{
+    cluster::until,
+    lab::Lab,
+    shop::{DATABASE, Shop},
+};
+
+const SECRET: &str = "
+services:
+  db: {image: busybox, init: true, restart: always, command: sleep 1000, secrets: [password], deploy: {mode: global}}
+secrets: {password: {file: password}}
+";
+const STARTED: &str = "inspect -f '{{.Id}} {{.State.StartedAt}}' shop-db-1";
+
+fn reboot(shop: &Shop, node: &str) {
+    shop.lab(&["kill", node]).ok();
+    shop.lab(&["start", node]).ok();
+}
+
+fn has_secret(shop: &Shop, node: &str) -> bool {
+    shop.shell(node, "hoist exec $(hoist ps -q) cat /run/secrets/password").stdout == "hunter2"
+}
+
+#[test]
+fn a_disconnected_node_keeps_its_database_and_its_job() {
+    let shop = Shop::new(1, 1);
+    shop.up(DATABASE).ok();
+    let started = shop.at("w1", STARTED).ok();
+    let script = "sh -c 'echo run >>/lab/runs; until test -e /lab/end; do sleep 0.1; done'";
+    shop.m1("node update --availability pause m1").ok();
+    shop.m1(&format!("job submit --name j -v $PWD:/lab busybox {script}")).ok();
+    assert!(until(|| shop.path().join("runs").exists()));
+    shop.m1("node update --availability active m1").ok();
+
+    shop.lab(&["cut", "w1"]).ok();
+    shop.wait_for("m1", "job show 1 --format '{{.State}}: {{.Reason}}'", "running: waiting for node w1, which is down");
+    assert_eq!(shop.m1("service ls -f name=shop_db --format {{.Replicas}}").ok(), "0/1\n");
+    assert!(shop.m1("compose stop").fails(1).contains("may still be running on node w1"));
+
+    shop.write("end", "");
+    // The result also survives a restart of the daemon before it is reported.
+    assert!(until(|| !shop.at("w1", "ps").ok().contains("job-1")));
+    shop.lab(&["stop", "w1"]).ok();
+    shop.lab(&["start", "w1"]).ok();
+    shop.lab(&["heal"]).ok();
+    shop.wait_for("m1", "job show 1 --format {{.State}}", "completed");
+    assert_eq!(fs::read_to_string(shop.path().join("runs")).unwrap(), "run\n");
+    shop.m1("up -d").ok();
+
+    let started_again = shop.at("w1", STARTED).ok();
+    assert_eq!(started.split(' ').next(), started_again.split(' ').next());
+    shop.lab(&["cut", "w1"]).ok();
+    shop.wait_until_down("w1");
+    shop.lab(&["heal"]).ok();
+    shop.node_of("shop_db");
+    assert_eq!(shop.at("w1", STARTED).ok(), started_again);
+}
+
+#[test]
+fn an_exclusive_task_waits_until_its_node_is_removed_which_then_stops_it() {
+    let shop = Shop::new(1, 2);
+    let create = "service create -q --init --constraint node.role==worker";
+    shop.m1("node update --availability pause w2").ok();
+    shop.m1(&format!("{create} --name single --label hoist.exclusive=true busybox sleep 1000")).ok();
+    shop.m1(&format!("{create} --name stateless busybox sleep 1000")).ok();
+    shop.m1("node update --availability active w2").ok();
+
+    shop.lab(&["cut", "w1"]).ok();
+    assert!(until(|| shop.nodes_of("stateless") == ["w2"]));
+    shop.wait_for("m1", "service ps --no-trunc single", "must not run twice, and may still be running on node w1");
+    assert_eq!(shop.nodes_of("single"), [""; 0]);
+    shop.m1("node rm w1").ok();
+    assert_eq!(shop.node_of("single"), "w2");
+
+    shop.lab(&["heal"]).ok();
+    shop.wait_for("w1", "info -f '{{.Swarm.LocalNodeState}} {{.Swarm.Error}}'", "it was removed");
+    assert!(until(|| shop.at("w1", "ps -q").ok().is_empty()));
+}
+
+#[test]
+fn secrets_return_after_a_reboot_without_managers() {
+    let shop = Shop::new(1, 1);
+    shop.write("password", "hunter2");
+    shop.up(SECRET).ok();
+    let saved = shop.path().join("d/lab/lab/w1/agent/secrets");
+    assert!(until(|| saved.exists() && has_secret(&shop, "w1")));
+    assert_eq!(shop.shell("m1", "grep -rlE 'hunter2|aHVudGVyMg' d").stdout, "", "the secret is readable on a disk");
+
+    shop.lab(&["kill", "m1"]).ok();
+    reboot(&shop, "w1");
+    assert!(until(|| has_secret(&shop, "w1")), "{}", shop.at("w1", "ps -a").stdout);
+    shop.lab(&["start", "m1"]).ok();
+    assert!(until(|| has_secret(&shop, "m1")));
+    shop.m1("swarm update --autolock").ok();
+    assert!(until(|| !saved.exists()));
+    reboot(&shop, "w1");
+    assert!(until(|| has_secret(&shop, "w1")));
+}
+
+#[test]
+fn secrets_return_after_the_reboot_of_a_standalone_machine() {
+    let shop = Shop::in_lab(Lab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
+    shop.write("password", "hunter2");
+    shop.up(&SECRET.replace(", deploy: {mode: global}", "")).ok();
+    let id = shop.m1("ps -q").ok();
+    reboot(&shop, "m1");
+    assert!(until(|| has_secret(&shop, "m1")), "{}", shop.m1("ps -a").stdout);
+    assert_eq!(shop.m1("ps -q").ok(), id);
+}
+
+#[test]
+fn a_worker_with_a_new_address_and_a_narrow_link_is_reached() {
+    let shop = Shop::in_lab(Lab::up(&["--managers", "1", "--workers", "1", "--no-swarm"]));
+    for node in ["m1", "w1"] {
+        shop.lab(&["exec", node, "--", "ip", "link", "set", "eth0", "mtu", "1280"]).ok();
+    }
+    shop.m1("swarm init --advertise-addr 10.213.0.1").ok();
+    shop.join("w1");
+    shop.lab(&["kill", "w1"]).ok();
+    shop.lab(&["exec", "w1", "--", "sh", "-c", "ip addr flush dev eth0 && ip addr add 10.213.0.44/24 dev eth0"]).ok();
+    shop.lab(&["start", "w1"]).ok();
+    shop.wait_for("m1", "node inspect -f '{{.Status.State}} {{.Status.Addr}}' w1", "ready 10.213.0.44");
+    shop.up("
+x-common: &common {image: busybox, init: true}
+services:
+  web:
+    <<: *common
+    command: sh -c 'head -c 200000 /dev/zero >/tmp/index.html; exec httpd -f -h /tmp'
+    healthcheck: {test: 'timeout 2 wget -qO/dev/null web', interval: 1s, retries: 60}
+    deploy: {placement: {constraints: [node.role == worker]}}
+  client:
+    <<: *common
+    command: sleep 1000
+    depends_on: {web: {condition: service_healthy}}
+    deploy: {placement: {constraints: [node.role == manager]}}
+")
+        .ok();
+    shop.wait_for("m1", "compose exec -T client sh -c 'timeout 5 wget -qO- web | wc -c'", "200000");
+}
+
+#[test]
+fn a_copy_of_a_machine_is_refused() {
+    let shop = Shop::in_lab(Lab::up(&["--managers", "1", "--workers", "2", "--no-swarm"]));
+    shop.m1("swarm init --advertise-addr 10.213.0.1").ok();
+    shop.join("w1");
+    shop.lab(&["kill", "w2"]).ok();
+    shop.shell("m1", "cd d/lab/lab; rm -r w2/cluster w2/agent; cp -a w1/cluster w1/agent w1/engine-id w2").ok();
+    shop.lab(&["start", "w2"]).ok();
+    shop.wait_for("w2", "info -f {{.Swarm.Error}}", "another machine is already connected");
+    assert_eq!(shop.m1("node inspect -f '{{.Status.State}} {{.Status.Addr}}' w1").ok(), "ready 10.213.0.2\n");
+}
+
+#[test]
+fn connections_to_a_dead_machine_are_reset() {
+    let shop = Shop::new(1, 2);
+    shop.up("
+x-common: &common {image: busybox, init: true}
+services:
+  web:
+    <<: *common
+    command: nc -ll -p 80 -e cat
+    deploy: {placement: {constraints: [node.role == worker]}}
+  client:
+    <<: *common
+    command: sh -c 'while :; do while sleep 0.2; do echo line; done | nc web 80 >/tmp/got; test -s /tmp/got && echo reset; done'
+    deploy: {placement: {constraints: [node.role == manager]}}
+")
+    .ok();
+    shop.wait_for("m1", "compose exec -T client cat /tmp/got", "line");
+    shop.lab(&["kill", &shop.node_of("shop_web")]).ok();
+    shop.wait_for("m1", "logs shop-client-1", "reset");
+}

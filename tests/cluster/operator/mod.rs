@@ -1,0 +1,64 @@
+//! A random operator: deploys releases, maintains nodes and causes faults in a lab, and checks the guarantees of
+//! docs/recovery.md after each step and after each repair. `tests/soak` runs it with more seeds.
+
+mod checks;
+mod client;
+mod plan;
+mod project;
+mod steps;
+
+use std::{
+    panic::{self, AssertUnwindSafe},
+    thread,
+};
+
+use client::Client;
+use steps::Operator;
+
+const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
+const WORKERS: [&str; 2] = ["w1", "w2"];
+const NODES: [&str; 5] = ["m1", "m2", "m3", "w1", "w2"];
+
+#[test]
+fn the_guarantees_hold_with_the_first_seed() {
+    try_seed(0);
+}
+
+#[test]
+fn the_guarantees_hold_with_the_second_seed() {
+    try_seed(1);
+}
+
+#[test]
+fn the_guarantees_hold_with_the_third_seed() {
+    try_seed(2);
+}
+
+fn try_seed(offset: u64) {
+    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
+    let seed = number("HOIST_OPERATOR_SEED").unwrap_or(1) + offset;
+    let rounds = number("HOIST_OPERATOR_ROUNDS").unwrap_or(3);
+    let mut history = Vec::new();
+    let result = panic::catch_unwind(AssertUnwindSafe(|| operate(seed, rounds, &mut history)));
+    assert!(result.is_ok(), "seed {seed} failed (tests/soak --seed {seed}) after:\n{}", history.join("\n"));
+}
+
+fn operate(seed: u64, rounds: u64, history: &mut Vec<String>) {
+    let lab = project::start_lab();
+    let client = Client::default();
+    let mut operator = Operator::deploy(&lab, &client);
+    let mut rng = fastrand::Rng::with_seed(seed);
+    thread::scope(|scope| {
+        let _writing = client.start(scope, &lab);
+        for round in 1..=rounds {
+            for step in plan::round(&mut rng) {
+                history.push(format!("round {round}: {step:?}"));
+                history.extend(operator.take(step).map(|remark| format!("    {remark}")));
+                checks::assert_safe(&lab, &client);
+            }
+            history.push(format!("round {round}: repair"));
+            operator.repair();
+            checks::assert_safe(&lab, &client);
+        }
+    });
+}

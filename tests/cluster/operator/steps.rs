@@ -1,0 +1,268 @@
+//! Carries out the steps, and repairs what they broke.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    thread,
+    time::Duration,
+};
+
+use super::{
+    MANAGERS, NODES, checks,
+    client::Client,
+    plan::{Quality, Step, Target},
+    project,
+};
+use crate::support::{Done, HOIST, cluster::until, lab::Lab, run};
+
+/// After how many seconds the operator interrupts a command, while something is broken and otherwise.
+const TIMEOUT_WITH_FAULTS: &str = "5";
+const TIMEOUT: &str = "90";
+
+pub struct Operator<'a> {
+    lab: &'a Lab,
+    client: &'a Client,
+    last_release: u32,
+    last_good_release: u32,
+    /// How many jobs were submitted, successfully or not.
+    submissions: u32,
+    round: Round,
+}
+
+/// What has happened since the last repair.
+#[derive(Default)]
+struct Round {
+    /// The nodes of the database and the writer at the beginning.
+    homes: BTreeMap<&'static str, &'static str>,
+    database_runs: usize,
+    has_faults: bool,
+    off: BTreeSet<&'static str>,
+    drained: BTreeSet<&'static str>,
+    /// The nodes whose containers had a reason to stop.
+    interrupted: BTreeSet<&'static str>,
+    /// The numbers of the acknowledged jobs, and the names of their traces.
+    jobs: Vec<String>,
+    job_traces: Vec<String>,
+}
+
+impl<'a> Operator<'a> {
+    /// Brings the first release up.
+    pub fn deploy(lab: &'a Lab, client: &'a Client) -> Self {
+        let mut operator =
+            Self { lab, client, last_release: 1, last_good_release: 1, submissions: 0, round: Round::default() };
+        operator.up(MANAGERS[0], 1, Quality::Good).ok();
+        operator.wait_for(|| checks::converged(lab, &[]));
+        operator.begin_round();
+        operator
+    }
+
+    /// Takes a step; returns the error of a command that was allowed to fail.
+    pub fn take(&mut self, step: Step) -> Option<String> {
+        let (done, may_fail) = match step {
+            Step::Up { on } => (self.up(on, self.last_good_release, Quality::Good), false),
+            Step::Release { quality, on } => (self.release(quality, on), quality != Quality::Good),
+            // There may be no earlier release.
+            Step::Rollback => (self.manage(&["service", "rollback", "-q", "shop_web"]), true),
+            Step::Scale(replicas) => (self.manage(&["service", "scale", "-d", &format!("shop_web={replicas}")]), false),
+            Step::Drain(target) => (self.drain(self.node(target)), false),
+            Step::Prune(target) => (self.prune(self.node(target)), false),
+            Step::Job(target) => (self.job(self.node(target)), false),
+            Step::BackupJob => (self.submit(&["-v", "shop_data:/data:ro"], &["/trace/check-volume", "a job"]), false),
+            // It is refused on nodes that do not have the volume.
+            Step::BackupContainer(target) => (self.backup_container(self.node(target)), true),
+            Step::Rejoin(node) => (self.rejoin(node), false),
+            Step::WaitSeconds(seconds) => {
+                thread::sleep(Duration::from_secs(seconds));
+                return None;
+            }
+            fault => {
+                self.cause(fault);
+                return None;
+            }
+        };
+        let error = format!("exit code {}: {}", done.code, done.stderr.trim().lines().next_back().unwrap_or_default());
+        assert!(done.code == 0 || may_fail || self.round.has_faults, "the command failed: {done:?}");
+        (done.code != 0).then_some(error)
+    }
+
+    fn cause(&mut self, fault: Step) {
+        self.round.has_faults = true;
+        match fault {
+            Step::StopDaemon(target) => self.switch_off("stop", self.node(target)),
+            Step::PowerCut(target) => self.switch_off("kill", self.node(target)),
+            Step::RestartDaemon(target) => self.restart("stop", &[self.node(target)]),
+            Step::Reboot(target) => self.restart("kill", &[self.node(target)]),
+            Step::RebootAll => self.restart("kill", &NODES),
+            Step::Disconnect(target) => drop(self.lab.lab(&["cut", self.node(target)]).ok()),
+            Step::DisconnectFromManagers(target) => {
+                let node = self.node(target);
+                for manager in MANAGERS.into_iter().filter(|manager| *manager != node) {
+                    self.lab.lab(&["cut", node, "--from", manager]).ok();
+                }
+            }
+            other => unreachable!("{other:?} is not a fault"),
+        }
+    }
+
+    fn switch_off(&mut self, how: &str, node: &'static str) {
+        if self.round.off.insert(node) {
+            self.lab.lab(&[how, node]).ok();
+            self.round.interrupted.extend((how == "kill").then_some(node));
+        }
+    }
+
+    fn restart(&mut self, how: &str, nodes: &[&'static str]) {
+        nodes.iter().for_each(|node| self.switch_off(how, node));
+        self.lab.lab(&[&["start"], nodes].concat()).ok();
+        self.round.off.retain(|node| !nodes.contains(node));
+    }
+
+    /// Ends all faults and drains, and checks that the cluster recovers by itself.
+    pub fn repair(&mut self) {
+        self.reconnect();
+        for node in std::mem::take(&mut self.round.drained) {
+            self.wait_for(|| succeeded(self.manage(&["node", "update", "--availability", "active", node])));
+        }
+        self.wait_for(|| checks::converged(self.lab, &self.round.jobs));
+        if !self.round.interrupted.contains(self.round.homes["db"]) {
+            let runs = checks::runs(self.lab, "db").len();
+            assert_eq!(runs, self.round.database_runs, "the database was restarted without a reason");
+        }
+        for name in self.round.job_traces.iter().filter(|_| self.round.interrupted.is_empty()) {
+            let counts = (checks::runs(self.lab, name).len(), checks::completions(self.lab, name));
+            assert_eq!(counts, (1, 1), "how often {name} started and finished");
+        }
+        self.begin_round();
+    }
+
+    fn reconnect(&mut self) {
+        self.lab.lab(&["heal"]).ok();
+        for node in std::mem::take(&mut self.round.off) {
+            self.lab.lab(&["start", node]).ok();
+        }
+        self.wait_for(|| checks::all_nodes_ready(self.lab));
+    }
+
+    fn begin_round(&mut self) {
+        let home = |service: &'static str| {
+            let nodes = checks::reported_nodes(self.lab, service);
+            (service, NODES.into_iter().find(|node| nodes == [*node]).expect("the service has one task"))
+        };
+        let homes = BTreeMap::from(["db", "writer"].map(home));
+        self.round = Round { homes, database_runs: checks::runs(self.lab, "db").len(), ..Round::default() };
+    }
+
+    fn wait_for(&self, mut check: impl FnMut() -> Result<(), String>) {
+        let mut result = Ok(());
+        until(|| {
+            result = check();
+            result.is_ok()
+        });
+        if let Err(why) = result {
+            checks::assert_safe(self.lab, self.client);
+            let tasks = self.manage(&["service", "ps", "--no-trunc", "shop_db", "shop_writer", "shop_web"]);
+            panic!("the cluster does not converge: {why}\n{}", tasks.stdout);
+        }
+    }
+
+    fn node(&self, target: Target) -> &'static str {
+        match target {
+            Target::Node(node) => node,
+            Target::NodeOf(service) => self.round.homes[service],
+        }
+    }
+
+    fn on(&self, node: &str, words: &[&str]) -> Done {
+        let timeout = if self.round.has_faults { TIMEOUT_WITH_FAULTS } else { TIMEOUT };
+        run(self.lab.command("timeout").args(["-k1", timeout, HOIST, "-c", &format!("lab-{node}")]).args(words))
+    }
+
+    /// Runs a command on a manager whose daemon is running, if there is one.
+    fn manage(&self, words: &[&str]) -> Done {
+        self.on(self.manager(), words)
+    }
+
+    fn manager(&self) -> &'static str {
+        MANAGERS.into_iter().find(|node| !self.round.off.contains(node)).unwrap_or(MANAGERS[0])
+    }
+
+    fn release(&mut self, quality: Quality, on: &str) -> Done {
+        self.last_release += 1;
+        if quality == Quality::Good {
+            self.last_good_release = self.last_release;
+        }
+        self.up(on, self.last_release, quality)
+    }
+
+    fn up(&self, on: &str, release: u32, quality: Quality) -> Done {
+        project::write_release(self.lab, release, quality);
+        self.on(on, &["load", "-i", "busybox.tar"]);
+        let image = format!("web:{release}");
+        if self.on(on, &["image", "inspect", &image]).code != 0 {
+            self.on(on, &["import", "-c", &format!("LABEL release={release}"), "root.tar", &image]);
+        }
+        self.on(on, &["compose", "-f", &project::compose_file(self.lab), "up", "-d"])
+    }
+
+    fn drain(&mut self, node: &'static str) -> Done {
+        let done = self.manage(&["node", "update", "--availability", "drain", node]);
+        // From now on, tasks may have nowhere to run.
+        self.round.has_faults = true;
+        self.round.drained.insert(node);
+        self.round.interrupted.insert(node);
+        done
+    }
+
+    fn prune(&self, node: &str) -> Done {
+        self.on(node, &["system", "prune", "--all", "--force"]);
+        self.on(node, &["volume", "prune", "--all", "--force"])
+    }
+
+    /// Submits a job for a node, and gives it a moment to start.
+    fn job(&mut self, node: &str) -> Done {
+        self.submissions += 1;
+        let name = format!("job{}", self.submissions);
+        // It can also run on a manager, so that a second attempt would have somewhere to go.
+        let avoided = NODES.into_iter().filter(|other| *other != node && *other != MANAGERS[2]);
+        let flags: Vec<String> = avoided.map(|other| format!("--constraint=node.hostname!={other}")).collect();
+        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        let done = self.submit(&flags, &["/trace/beat", &name, "32"]);
+        if done.code == 0 {
+            self.round.job_traces.push(name);
+            thread::sleep(Duration::from_secs(1));
+        }
+        done
+    }
+
+    fn submit(&mut self, flags: &[&str], script: &[&str]) -> Done {
+        self.manage(&["load", "-i", "busybox.tar"]);
+        let traces = format!("--volume={}:/trace", project::traces(self.lab).display());
+        let submit = ["job", "submit", "--init", "--cpus=0.1", &traces];
+        let done = self.manage(&[&submit, flags, &["busybox", "sh"], script].concat());
+        self.round.jobs.extend((done.code == 0).then(|| done.stdout.trim().to_owned()));
+        done
+    }
+
+    fn backup_container(&self, node: &str) -> Done {
+        self.on(node, &["load", "-i", "busybox.tar"]);
+        let traces = format!("--volume={}:/trace", project::traces(self.lab).display());
+        let run = ["run", "--rm", "--pull=never", "--volume=shop_data:/data:ro", &traces, "busybox"];
+        self.on(node, &[&run[..], &["sh", "/trace/check-volume", "a container"]].concat())
+    }
+
+    /// Lets a worker leave the cluster and join it again, and removes the node that it was.
+    fn rejoin(&mut self, node: &'static str) -> Done {
+        self.reconnect();
+        let lab = self.lab;
+        let former = lab.on(node, &["info", "-f", "{{.Swarm.NodeID}}"]).ok();
+        let token = lab.on(MANAGERS[0], &["swarm", "join-token", "-q", "worker"]).ok();
+        lab.on(node, &["swarm", "leave", "--force"]).ok();
+        let joined = lab.on(node, &["swarm", "join", "--token", token.trim(), "10.213.0.1:2377"]);
+        self.wait_for(|| succeeded(self.manage(&["node", "rm", former.trim()])));
+        self.round.interrupted.insert(node);
+        joined
+    }
+}
+
+fn succeeded(done: Done) -> Result<(), String> {
+    if done.code == 0 { Ok(()) } else { Err(done.stderr) }
+}
